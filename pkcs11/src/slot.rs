@@ -1,26 +1,22 @@
 //! A partition as a slot: the application's identity, its login, and its session objects.
 
-mod key_refs; // how calls refer to session objects
-
 use crate::attribute_cache::AttributeCache;
 use crate::config::{GroupConfig, MemberConfig};
 use crate::group_client::{BlockingGroupClient, GroupCallError};
 use crate::mechanism;
 use crate::member_slot::{self, MemberSlot};
-use crate::object::{Object, SessionObjects};
+use crate::object::{Object, ObjectContent, SessionObjects};
 use crate::rv::{Result, Rv, debug_log};
 use cryptoki_sys::{CKR_DEVICE_ERROR, CKR_RANDOM_NO_RNG, CKR_TOKEN_NOT_PRESENT, CKR_USER_NOT_LOGGED_IN};
 use keyraft_client::clock::Clock;
 use keyraft_client::domain::{AttributeRecord, ClientId, LoginMethod, MechanismInfo, ObjectId, PartitionId};
 use keyraft_client::health::CallClass;
-use keyraft_client::limits;
 use keyraft_client::protocol::{
-    Answer, ApiError, ApiResult, Change, ClientRequest, KeyRef, Role, SecretBytes, SlotAnswer, SlotCall,
-    SlotInfo, SlotName, SlotRequest,
+    Answer, ApiError, ApiResult, Change, ClientRequest, KeyRef, RetryAdvice, Role, SecretBytes, SlotAnswer,
+    SlotCall, SlotInfo, SlotName, SlotRequest,
 };
-use keyraft_client::run_blocking;
 use keyraft_client::session::{CallResult, Reply, SendRequest, Session};
-
+use keyraft_client::{limits, run_blocking};
 use parking_lot::{Mutex, ReentrantMutex};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -509,5 +505,48 @@ impl SendRequest for Slot {
 
     fn wait_for_pin_change(&self) {
         drop(self.pin_change.lock());
+    }
+}
+
+impl Slot {
+    /// Executes a call that refers to keys. Session objects are sent by name first, and with their encrypted form
+    /// if the member does not have them.
+    pub fn with_key_refs<E>(
+        &self,
+        keys: &[&Object],
+        call: impl Fn(Vec<KeyRef>) -> Result<Reply, E>,
+    ) -> Result<Reply, E> {
+        let key_refs = |with_sealed| keys.iter().map(|key| key.key_ref(with_sealed)).collect::<Vec<_>>();
+        let answer = call(key_refs(false))?;
+        keys.iter().for_each(|key| self.reseal_if_outdated(key));
+        // The module has no threads. Each call takes one idle object along, so that none of them pauses for all.
+        if let Some(idle) = self.session_objects.next_to_reseal() {
+            self.reseal_if_outdated(&idle);
+        }
+        if answer.needs_sealed() { call(key_refs(true)) } else { Ok(answer) }
+    }
+
+    /// If this fails, the object keeps its old form, which members usually still accept. A later call tries again.
+    fn reseal_if_outdated(&self, object: &Object) {
+        let Object::Session(object) = object else { return };
+        if !self.session_objects.is_outdated(object) {
+            return;
+        }
+        let ObjectContent { name, sealed, .. } = object.content();
+        let call = self.slot_call(SlotRequest::Reseal { name, sealed: Box::new(sealed) });
+        let reply = self.group.call_once(call, CallClass::Quick);
+        match reply.and_then(|reply| Ok(self.record_reply(reply).resealed()?)) {
+            Ok(sealed) => {
+                object.replace_sealed(name, sealed);
+                // The member may not have imported the new generation yet.
+                self.session_objects.reseal_later(object);
+            }
+            Err(error) => {
+                debug_log(&error);
+                if ApiError::from(error).retry_advice() != RetryAdvice::Fail {
+                    self.session_objects.reseal_later(object);
+                }
+            }
+        }
     }
 }

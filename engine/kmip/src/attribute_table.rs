@@ -1,9 +1,11 @@
-//! The attributes that this server knows: their types, their versions, and who sets them.
+//! The attributes that this server knows: their types, their versions, and who sets them. [`keyraft_policy::key_dates`]
+//! enforces the dates of the life cycle.
 
 use crate::failure::{Reason, Result};
 use crate::message::Version;
 use crate::ttlv::Item;
 use crate::{Tag, certificate_names};
+use Access::{Initial, Lasting, Multiple, Server, Single};
 
 /// What a client may do with an attribute.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,8 +32,6 @@ const INTEGER: Type = |item| item.integer().map(drop);
 const INTERVAL: Type = |item| item.interval().map(drop);
 const STRUCTURE: Type = |item| item.structure().map(drop);
 const TEXT: Type = |item| item.text().map(drop);
-
-use Access::{Initial, Lasting, Multiple, Server, Single};
 
 /// Each attribute with the first version that has it.
 const ATTRIBUTES: &[(Tag, Type, Version, Access)] = &[
@@ -106,4 +106,35 @@ pub(crate) fn check(attribute: &Item) -> Result<Access> {
 pub(crate) fn exists_in(tag: Tag, version: Version) -> bool {
     let is_removed = tag == Tag::OPERATION_POLICY_NAME && version >= Version::V2_0;
     !is_removed && row(tag).is_none_or(|(_, _, since, _)| version >= *since)
+}
+
+pub(crate) const DATE_TAGS: [Tag; 4] =
+    [Tag::ACTIVATION_DATE, Tag::PROCESS_START_DATE, Tag::PROTECT_STOP_DATE, Tag::DEACTIVATION_DATE];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ttlv;
+    use keyraft_core::domain::{AttributeType as A, KeyState};
+    use keyraft_policy::key_dates::Dates;
+
+    #[test]
+    fn each_date_takes_effect_at_its_second_whatever_is_appended() {
+        let items: Vec<_> =
+            DATE_TAGS.into_iter().zip([10, 20, 30, 40]).map(|(tag, date)| tag.date(date)).collect();
+        let later = ttlv::encode(&[Tag::PROTECT_STOP_DATE.date(99)]);
+        let dates = Dates::of(&[&ttlv::encode(&items)[..], &later, &[0xFF; 11]].concat());
+        let permits = |usage| {
+            [9, 10, 19, 20, 29, 30, 40].map(|now| dates.check_use(KeyState::PreActive, usage, now).is_ok())
+        };
+        assert_eq!(permits(A::ENCRYPT), [false, true, true, true, true, false, false]);
+        assert_eq!(permits(A::DECRYPT), [false, false, false, true, true, true, true]);
+        assert_eq!(
+            [39, 40].map(|now| dates.state(KeyState::Active, now)),
+            [KeyState::Active, KeyState::Deactivated]
+        );
+        assert_eq!(dates.state(KeyState::Compromised, 40), KeyState::Compromised);
+        assert_eq!([29, 30].map(|now| Dates::default().can_follow(&dates, true, now)), [true, false]);
+        assert!(!dates.can_follow(&Dates::default(), false, 0));
+    }
 }

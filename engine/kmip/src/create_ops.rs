@@ -1,13 +1,13 @@
 //! Create, CreateKeyPair and ReKey.
 
+use crate::attribute_table::DATE_TAGS;
 use crate::attribute_table::{self, Access};
 use crate::attributes::{self, COMMON, Instance, OF_OBJECT, OF_PRIVATE_KEY, OF_PUBLIC_KEY, read_list};
-use crate::dates::DATE_TAGS;
 use crate::failure::{Reason, Result, name_in_use};
 use crate::key_material::PKCS1;
 use crate::message::Version;
+use crate::object::{self, object_type};
 use crate::object::{Object, identifier_item, is_unique_name, link};
-use crate::object_type::{self, object_type};
 use crate::operation::Call;
 use crate::slot::Settings;
 use crate::template::{new_object, with_owner_and_defaults};
@@ -28,7 +28,7 @@ pub(crate) const FIELDS: [Tag; 3] = [OF_OBJECT[0], OF_OBJECT[1], Tag::PROTECTION
 impl Call<'_> {
     pub async fn create(&mut self) -> Result<Vec<Item>> {
         self.payload.allow_only(&[&[Tag::OBJECT_TYPE], &FIELDS[..]].concat())?;
-        let class = object_type::class(self.payload.require(Tag::OBJECT_TYPE)?)?;
+        let class = object::class_of_type(self.payload.require(Tag::OBJECT_TYPE)?)?;
         let wrong_type = || {
             Reason::InvalidObjectType.because("Create makes symmetric keys: use CreateKeyPair or Register")
         };

@@ -2,8 +2,8 @@
 
 use crate::Tag;
 use crate::message::Version;
+use crate::object::{OPAQUE_OBJECT, object_type};
 use crate::object::{Object, identifier_item};
-use crate::object_type::{OPAQUE_OBJECT, object_type};
 use crate::ttlv::Item;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{AttributeRecord, KeyState, ObjectId, Tombstone};

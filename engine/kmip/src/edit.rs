@@ -1,14 +1,14 @@
 //! Decides which changes of attributes KMIP permits, and collects the PKCS#11 attributes that make them.
 
+use crate::attribute_table::DATE_TAGS;
 use crate::attribute_table::{self, Access};
 use crate::attributes::{self, GAP, Instance};
-use crate::dates::DATE_TAGS;
 use crate::failure::{Failure, Reason, Result, unsupported};
 use crate::object::{Object, label};
 use crate::object_attributes::DEFAULT_POLICY;
 use crate::slot::Settings;
 use crate::ttlv::{self, Item};
-use crate::{Tag, usage_limits};
+use crate::{Tag, usage_mask};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyState};
 use keyraft_core::limits;
 
@@ -132,7 +132,7 @@ impl Edit {
     pub fn delete(&mut self, name: &str, which: &Instance) -> Result<Vec<(usize, Item)>> {
         let (deleted, mut positions) = (self.select(name, which)?, self.positions(name));
         for (index, item) in &deleted {
-            usage_limits::check_unused(item)?;
+            usage_mask::check_unused(item)?;
             match (attribute_table::access(item.tag), positions.get(*index)) {
                 _ if item.tag == Tag::NAME => _ = self.changed.insert(A::LABEL, V::Bytes(Vec::new())),
                 (Some(Access::Single | Access::Multiple), Some(at)) => self.stored[*at] = GAP.text(name),
@@ -169,8 +169,8 @@ impl Edit {
             Tag::SENSITIVE | Tag::EXTRACTABLE => return Err(read_only(tag, "weaken")),
             Tag::ORIGINAL_CREATION_DATE if old.is_some() => return Err(read_only(tag, "change")),
             Tag::USAGE_LIMITS => {
-                old.map(usage_limits::check_unused).transpose()?;
-                self.store(usage_limits::unused(attribute)?);
+                old.map(usage_mask::check_unused).transpose()?;
+                self.store(usage_mask::unused_limits(attribute)?);
             }
             _ if DATE_TAGS.contains(&tag) => self.set_date(tag, attribute.date()?, old)?,
             _ => {

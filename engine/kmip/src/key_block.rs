@@ -6,7 +6,7 @@
 use crate::failure::{Reason, Result, unsupported};
 use crate::key_material::{self, OPAQUE, formats, wrong_format};
 use crate::object::Object;
-use crate::object_type::describe;
+use crate::object::describe;
 use crate::ttlv::{Item, secret};
 use crate::{Tag, algorithm};
 use cryptoki_sys::CKK_GENERIC_SECRET;

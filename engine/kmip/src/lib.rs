@@ -12,7 +12,6 @@ mod attributes; // attributes in the encodings of KMIP 1 and 2 (pure)
 mod certificate_names; // the subject and the issuer as attributes (pure)
 mod create_ops; // creates objects
 mod crypto_ops; // Encrypt, Decrypt, Sign, SignatureVerify, Hash, RNGRetrieve
-mod dates; // the tags of the dates of the life cycle (pure)
 mod destroyed; // what remains of a destroyed object (pure)
 mod digest; // the Digest attribute
 mod edit; // changes of attributes (pure)
@@ -31,7 +30,6 @@ mod names; // the names of the values of enumerations
 mod object; // an object as it is stored (pure)
 mod object_attributes; // an object's KMIP attributes (pure)
 mod object_ops; // finds and fetches objects, and changes their state
-mod object_type; // classes by their KMIP numbers (pure)
 mod operation; // the table of operations
 mod register; // Register
 mod search; // what Locate compares (pure)
@@ -41,7 +39,6 @@ mod slot; // how a connection reaches the virtual slot
 mod tag; // the tags of items
 mod template; // the attributes of new objects (pure)
 pub mod ttlv; // the encoding (pure)
-mod usage_limits; // counts the uses of a key (pure)
 mod usage_mask; // the permitted uses (pure)
 mod wrapping; // wrapped keys in Get and Register
 

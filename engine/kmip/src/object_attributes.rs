@@ -43,7 +43,7 @@ impl Object {
             Tag::NAME.structure([Tag::NAME_VALUE.text(&String::from_utf8_lossy(label)), kind])
         }));
         items.extend(self.algorithm_items());
-        items.extend(usage_mask::of(self).map(|mask| Tag::CRYPTOGRAPHIC_USAGE_MASK.integer(mask)));
+        items.extend(usage_mask::mask_of(self).map(|mask| Tag::CRYPTOGRAPHIC_USAGE_MASK.integer(mask)));
         items.extend([
             Tag::STATE.enumeration(self.state(now) as u32),
             Tag::SENSITIVE.boolean(self.flag(A::SENSITIVE)),

@@ -7,7 +7,7 @@ use crate::object::{Object, identifier_item};
 use crate::operation::Call;
 use crate::search::Search;
 use crate::ttlv::{Item, Value};
-use crate::{Tag, key_block, usage_limits, usage_mask};
+use crate::{Tag, key_block, usage_mask};
 use keyraft_client::objects::Found;
 use keyraft_core::domain::{AttributeType as A, KeyState};
 use keyraft_core::limits;
@@ -141,7 +141,7 @@ impl Call<'_> {
         }
         let charge = |key: &Object, edit: &mut Edit| {
             if let Some(limits) = key.stored.get(Tag::USAGE_LIMITS) {
-                edit.store(usage_limits::charge(limits, bytes)?);
+                edit.store(usage_mask::charge(limits, bytes)?);
             }
             Ok(())
         };
@@ -155,10 +155,10 @@ impl Call<'_> {
         let (placeholder, object) = (self.placeholder.take(), object?);
         let count = self.payload.optional(Tag::USAGE_LIMITS_COUNT, Item::long_integer)?;
         if let Some((limits, count)) = object.stored.get(Tag::USAGE_LIMITS).zip(count) {
-            usage_limits::left_after(limits, count)?;
+            usage_mask::left_after(limits, count)?;
         }
         let wanted = self.payload.optional(Tag::CRYPTOGRAPHIC_USAGE_MASK, Item::integer)?.unwrap_or(0);
-        let mask = usage_mask::of(&object).unwrap_or(0);
+        let mask = usage_mask::mask_of(&object).unwrap_or(0);
         if mask & wanted != wanted && mask & usage_mask::UNRESTRICTED == 0 {
             let text = format!(
                 "the Cryptographic Usage Mask of object {} lacks one of these uses",

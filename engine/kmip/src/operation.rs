@@ -3,8 +3,8 @@
 use crate::Tag;
 use crate::failure::{Reason, Result};
 use crate::message::Version;
+use crate::object::OBJECT_TYPES;
 use crate::object::{Object, identifier};
-use crate::object_type::OBJECT_TYPES;
 use crate::slot::{Settings, Slot};
 use crate::ttlv::{Item, Value};
 use futures::FutureExt;

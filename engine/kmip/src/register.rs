@@ -9,7 +9,7 @@ use crate::slot::Settings;
 use crate::template::{new_object, with_owner_and_defaults};
 use crate::ttlv::Item;
 use crate::wrapping::{Wrapping, key_template, needs_no_encoding};
-use crate::{Tag, algorithm, key_block, object_type};
+use crate::{Tag, algorithm, key_block, object};
 use cryptoki_sys::{CKK_GENERIC_SECRET, CKM_RSA_PKCS};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ObjectClass, ObjectId,
@@ -27,7 +27,7 @@ fn check_readable(attributes: &Item) -> Result<()> {
 
 impl Call<'_> {
     pub async fn register(&mut self) -> Result<Vec<Item>> {
-        let (class, tag) = object_type::read(self.payload.require(Tag::OBJECT_TYPE)?)?;
+        let (class, tag) = object::read_type(self.payload.require(Tag::OBJECT_TYPE)?)?;
         let value = self.payload.require(tag)?;
         self.payload.allow_only(&[&[Tag::OBJECT_TYPE, tag], &FIELDS[..]].concat())?;
         let id = match value.get(Tag::KEY_BLOCK).and_then(|block| block.get(Tag::KEY_WRAPPING_DATA)) {

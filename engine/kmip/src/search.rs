@@ -4,7 +4,7 @@ use crate::attributes;
 use crate::failure::{Reason, Result, unsupported};
 use crate::object::label;
 use crate::ttlv::{self, Item, Value};
-use crate::{Tag, attribute_table, object_type};
+use crate::{Tag, attribute_table, object};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, ObjectClass};
 use keyraft_core::limits;
 
@@ -52,7 +52,7 @@ impl Search {
                     template.insert(A::LABEL, label(attribute)?);
                 }
                 Tag::OBJECT_TYPE if !template.contains_key(&A::CLASS) => {
-                    let class = object_type::class(attribute)?;
+                    let class = object::class_of_type(attribute)?;
                     template.insert(A::CLASS, V::Number(class.number()));
                     // Secret Data and Opaque Objects have the same class.
                     others.extend((class == ObjectClass::Data).then(|| attribute.clone()));

@@ -5,7 +5,7 @@ use crate::edit::Edit;
 use crate::failure::{Reason, Result, unsupported};
 use crate::slot::Settings;
 use crate::ttlv::Item;
-use crate::{Tag, algorithm, key_material, object_type, usage_mask};
+use crate::{Tag, algorithm, key_material, object, usage_mask};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ObjectClass};
 
 pub(crate) fn new_object(
@@ -74,7 +74,7 @@ fn add_initial(
             (key_material::formats(class, Some(key)).contains(&attribute.enumeration()?), true)
         }
         (Tag::OBJECT_TYPE, _) => {
-            (object_type::class(attribute)? == class || key.is_some_and(KeyAlgorithm::is_pair), false)
+            (object::class_of_type(attribute)? == class || key.is_some_and(KeyAlgorithm::is_pair), false)
         }
         // These follow from the object itself.
         (
@@ -142,10 +142,10 @@ mod tests {
         let key = created(&[mask(0x04 | 0x80)]).expect("is valid");
         assert_eq!([A::ENCRYPT, A::SIGN].map(|usage| key.flag(usage)), [true; 2]);
         assert_eq!(key.row.attributes.get(&A::DECRYPT), Some(&V::Bool(false)));
-        assert_eq!(usage_mask::of(&key), Some(0x84));
+        assert_eq!(usage_mask::mask_of(&key), Some(0x84));
         let mut key = created(&[mask(0x44)]).expect("is valid");
         key.row.attributes.extend([(A::ENCRYPT, V::Bool(false)), (A::DECRYPT, V::Bool(true))]);
-        assert_eq!(usage_mask::of(&key), Some(0x48));
+        assert_eq!(usage_mask::mask_of(&key), Some(0x48));
     }
 
     #[test]

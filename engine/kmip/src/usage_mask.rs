@@ -1,7 +1,10 @@
-//! Cryptographic Usage Mask as the usage attributes of PKCS#11.
+//! What a key may be used for, and how much: the Cryptographic Usage Mask as the usage attributes of PKCS#11, and the
+//! Usage Limits, which count the bytes or objects that a key may still protect.
 
 use crate::Tag;
+use crate::failure::{Reason, Result};
 use crate::object::Object;
+use crate::ttlv::{Item, Value};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ObjectClass, can_have_usage,
 };
@@ -38,11 +41,56 @@ pub(crate) fn to_attributes(mask: i32, class: ObjectClass, key: KeyAlgorithm) ->
 }
 
 /// The mask with which an object was created, and what PKCS#11 applications have changed since.
-pub(crate) fn of(object: &Object) -> Option<i32> {
+pub(crate) fn mask_of(object: &Object) -> Option<i32> {
     let given = object.stored.get(Tag::CRYPTOGRAPHIC_USAGE_MASK).and_then(|mask| mask.integer().ok());
     let Some(key) = object.row.algorithm else { return given };
     let (granted, denied): (Vec<_>, Vec<_>) =
         usages(object.row.class, key).partition(|(usage, ..)| object.flag(*usage));
     let mask = denied.iter().fold(given.unwrap_or(0), |mask, (_, _, bits)| mask & !bits);
     Some(granted.iter().fold(mask, |mask, (_, bit, bits)| if mask & bits == 0 { mask | bit } else { mask }))
+}
+
+const BYTE: u32 = 1;
+const OBJECT: u32 = 2;
+
+fn with_count(limits: &Item, count: i64) -> Result<Item> {
+    let (total, unit) = (limits.require(Tag::USAGE_LIMITS_TOTAL)?, limits.require(Tag::USAGE_LIMITS_UNIT)?);
+    if count < 0 || !matches!(unit.enumeration()?, BYTE | OBJECT) {
+        return Err(
+            Reason::InvalidAttributeValue.because("Usage Limits must be zero or more bytes or objects")
+        );
+    }
+    let count = Tag::USAGE_LIMITS_COUNT.with(Value::LongInteger(count));
+    Ok(Tag::USAGE_LIMITS.structure([total.clone(), count, unit.clone()]))
+}
+
+/// The attribute as a client sets it: all of its total is left.
+pub(crate) fn unused_limits(limits: &Item) -> Result<Item> {
+    with_count(limits, limits.require(Tag::USAGE_LIMITS_TOTAL)?.long_integer()?)
+}
+
+/// Refuses to change an attribute if it is Usage Limits, of which a part is used.
+pub(crate) fn check_unused(attribute: &Item) -> Result<()> {
+    if attribute.tag == Tag::USAGE_LIMITS && unused_limits(attribute)? != *attribute {
+        return Err(Reason::AttributeReadOnly.because("Usage Limits cannot be changed once the key was used"));
+    }
+    Ok(())
+}
+
+/// The count that is left after this many units.
+pub(crate) fn left_after(limits: &Item, units: i64) -> Result<i64> {
+    let count = limits.require(Tag::USAGE_LIMITS_COUNT)?.long_integer()?;
+    let exceeded = || {
+        Reason::UsageLimitExceeded
+            .because(format!("the key's Usage Limits Count is {count}, and this needs {units}"))
+    };
+    count.checked_sub(units).filter(|left| *left >= 0).ok_or_else(exceeded)
+}
+
+/// The attribute after one object of this size was protected.
+pub(crate) fn charge(limits: &Item, bytes: usize) -> Result<Item> {
+    let counts_bytes = limits.require(Tag::USAGE_LIMITS_UNIT)?.enumeration()? == BYTE;
+    let left = left_after(limits, if counts_bytes { bytes.try_into().unwrap_or(i64::MAX) } else { 1 });
+    // The cryptographic operations have this reason in all versions.
+    with_count(limits, left.map_err(|failure| Reason::PermissionDenied.because(failure.message))?)
 }

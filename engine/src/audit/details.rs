@@ -1,10 +1,12 @@
-//! Completes a record with the names that this member knows, and with the result of its request.
+//! Completes a record with the names that this member knows, with the approvals of its request, and with the result.
 
-use super::requests::{called_partition, partition_change};
-use super::{AuditLog, Class, Record};
+use super::requests::{called_partition, partition_change, slot_request};
+use super::uses::Signing;
+use super::{AuditLog, AuditedRequest, Class, Record};
 use crate::audit;
-use keyraft_core::domain::{MemberId, PartitionId};
-use keyraft_protocol::{Answer, ApiResult, ClientRequest};
+use keyraft_core::domain::{Fingerprint, MemberId, PartitionId, Principal};
+use keyraft_policy::Admitted;
+use keyraft_protocol::{Answer, ApiResult, ApprovalCall, AuditDetails, ClientRequest};
 
 impl AuditLog {
     /// Describes a request with the names that this member knows.
@@ -58,6 +60,49 @@ impl AuditLog {
     pub(super) fn add_label(&self, record: &mut Record) {
         if let Some(entry) = record.objects.first().and_then(|object| self.index.entry(*object)) {
             record.set_label(&entry.label);
+        }
+    }
+}
+
+impl AuditLog {
+    /// The result of a request that needs approval is on disk before its answer, even if its key's uses are not recorded.
+    pub fn add_approval(
+        &self,
+        client: &Admitted<'_>,
+        request: &ClientRequest,
+        audited: &mut AuditedRequest,
+        approval: AuditDetails,
+    ) {
+        if approval.0.is_empty() {
+            return;
+        }
+        let described = audited.description.take().or_else(|| self.describe(request, true));
+        let mut record = described.map_or_else(|| Record::new("approval check"), |(_, record)| record);
+        record.who.clone_from(&client.who().0);
+        self.add_person(client.caller(), &mut record);
+        audited.description = Some((Class::Change, record.with_all(approval)));
+        audited.signing =
+            slot_request(request).and_then(|call| Signing::of(called_partition(request), call, true));
+    }
+
+    /// The caller of a forwarded approval is a member, so its record names the operator as well.
+    pub(super) fn add_approver(&self, request: &ClientRequest, record: &mut Record) {
+        let ClientRequest::Approval(call) = request else { return };
+        let operator = match &**call {
+            ApprovalCall::Approve(_, approval) => self.cx.state.read(|state| {
+                let key = Fingerprint::of(&approval.public_key);
+                state
+                    .access()
+                    .operators()
+                    .find(|(_, tls)| *tls == key)
+                    .map(|(name, _)| Principal::of_operator(name))
+            }),
+            ApprovalCall::Cancel(_, who) => Some(who.clone()),
+            _ => None,
+        };
+        if let Some(operator) = operator {
+            record.add_detail(format!("for {operator}"));
+            record.set("principal", operator);
         }
     }
 }

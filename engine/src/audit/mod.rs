@@ -4,7 +4,6 @@
 //! Invariants: a head is only published after its record was synced. Synced bytes are never changed. A file is only
 //! deleted after all other members hold a head that allows it.
 
-mod approved; // approvals in the records of their requests
 mod callers; // forbidden requests, logins by certificate, and messages
 mod details; // names and results in records
 mod enqueue; // hands records to the writer, and waits for it
@@ -16,7 +15,6 @@ mod heads; // the heads that this member holds for the others
 mod kept; // keeps the records of each share when a file is deleted
 mod log_files; // all files of a log, in a directory or copied
 mod own_records; // what a member records without a request
-mod person; // who is behind a local command
 mod queue; // records that wait for the disk (pure)
 mod reader; // reads and merges logs
 mod record; // a record and its line (pure)
@@ -27,7 +25,6 @@ mod task; // writes the log, and exchanges its head
 mod tests;
 mod uses; // which uses are recorded, and which keys have signed
 mod verify; // checks a chain against heads
-mod write_status; // how far the log is on disk, and who waits for more
 mod writer; // appends to the files
 
 pub use files::{AuditFile, FileContent, directory, list_files};
@@ -49,6 +46,7 @@ use crate::quorum::Quorum;
 use crate::reconciler::ObjectIndex;
 use crate::telemetry::LogThrottle;
 use crate::transport::ConnectionId;
+use enqueue::WriteStatus;
 use keyraft_core::domain::{MemberId, Principal};
 use keyraft_core::events::Event;
 use keyraft_protocol::AuditHead;
@@ -59,7 +57,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Notify;
-use write_status::WriteStatus;
 
 /// What requests share with the task that writes the audit log.
 pub(crate) struct AuditLog {

@@ -2,7 +2,6 @@
 
 mod calls; // calls of applications
 mod key_adoption; // takes the keys of this member's token into the group
-mod references; // references to keys that cannot leave the token
 mod resolution; // undoes the changes, or applies them to the group
 mod synchronize; // compares the replicated state with all tokens
 

@@ -7,8 +7,8 @@
 
 use crate::backend::Handle;
 use crate::checks::finding::Finding;
+use crate::device::library::SlotLock;
 use crate::device::session::{Device, Role, Session};
-use crate::device::slot_lock::SlotLock;
 use crate::device::tag::Tag;
 use crate::error::{Fault, retry};
 use crate::objects::session_object_cache::{CachedObjectName, KeySource, SessionObjectCache};

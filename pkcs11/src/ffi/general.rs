@@ -2,10 +2,7 @@
 
 use super::input::BAD;
 use super::interfaces::{INTERFACES, find_interface};
-use super::{
-    digesting::*, dual::*, encryption::*, keys::*, message_encryption::*, objects::*, parallel::*, random::*,
-    sessions::*, signatures::*, slots::*,
-};
+use super::{functions::*, message_encryption::*};
 use crate::{info, initialization};
 use cryptoki_sys::*;
 use std::ffi::c_void;

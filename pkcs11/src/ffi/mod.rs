@@ -12,16 +12,7 @@ mod interfaces; // the interfaces of PKCS#11 v3
 mod parameters; // reads mechanisms
 mod results; // writes results
 
-// The sections of the standard's chapter "Functions". Each is a table of functions with safe bodies.
-mod digesting;
-mod dual;
-mod encryption;
-mod general;
-mod keys;
-mod message_encryption;
-mod objects;
-mod parallel;
-mod random;
-mod sessions;
-mod signatures;
-mod slots;
+// The tables. They follow `entry`, which defines their macro.
+mod functions; // all functions that the other two tables lack
+mod general; // the general-purpose functions, and the lists of all functions
+mod message_encryption; // the functions that encrypt and decrypt messages

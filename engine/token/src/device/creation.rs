@@ -1,8 +1,8 @@
 //! What the security officer does: creates a token, and sets the user's PIN.
 
+use super::library::SlotLock;
 use super::library::{self, load};
 use super::slot::{create_embedded, find, list_slots, log_in};
-use super::slot_lock::SlotLock;
 use crate::backend::{Module, TokenInfo, User};
 use crate::embedded::embedded_dir;
 use crate::embedded::pin_stretching::Stretching;

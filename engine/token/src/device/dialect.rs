@@ -4,8 +4,9 @@
 //! An adaptation can omit even CKA_SENSITIVE. That is safe only because `session` reads the protection of every key
 //! back.
 
-mod names; // the names of adaptations
 mod probing; // what is tried to find the dialect
+
+pub(crate) use probing::{search, wrap_mechanisms};
 
 use super::tag::PUBLIC_SUFFIX;
 use super::template::Template;
@@ -14,12 +15,15 @@ use cryptoki_sys::{
     CKM_EC_EDWARDS_KEY_PAIR_GEN, CKM_EC_MONTGOMERY_KEY_PAIR_GEN, CKM_RSA_PKCS_OAEP, CKM_SHA_1, CKM_SHA256,
     CKO_PUBLIC_KEY,
 };
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyAlgorithm, Mechanism, Parameters};
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, KeyAlgorithm, Mechanism, Parameters, pkcs11_names,
+};
 use keyraft_core::key_encoding::octet_string;
-pub(crate) use probing::{search, wrap_mechanisms};
 use spki::der::asn1::{OctetStringRef, PrintableStringRef};
 use spki::der::{Decode, Encode};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
 
 /// The hash of RSA-OAEP for keyraft's own keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -276,6 +280,58 @@ fn raw_point(point: &[u8]) -> &[u8] {
     let is_point =
         |bytes: &&[u8]| KeyAlgorithm::supported().any(|key| key.point_bytes() == Some(bytes.len()));
     <&OctetStringRef>::from_der(point).ok().map(OctetStringRef::as_bytes).filter(is_point).unwrap_or(point)
+}
+
+const NAMES: [(Adaptation, &str); 14] = [
+    (Adaptation::ValueLen, "value-len"),
+    (Adaptation::PrivatePublicKeys, "private-public-keys"),
+    (Adaptation::OpenPublicKeys, "open-public-keys"),
+    (Adaptation::RawPoints, "raw-points"),
+    (Adaptation::DerPoints, "der-points"),
+    (Adaptation::Ed25519Name, "ed25519-name"),
+    (Adaptation::Ed25519LegacyOid, "ed25519-legacy-oid"),
+    (Adaptation::NssDb, "nss-db"),
+    (Adaptation::EcAsSecret, "ec-as-secret"),
+    (Adaptation::UniqueIds, "unique-ids"),
+    (Adaptation::SensitiveOnly, "sensitive-only"),
+    (Adaptation::ProtectAndCopy, "protect-and-copy"),
+    (Adaptation::ImportByUnwrapping, "import-by-unwrapping"),
+    (Adaptation::MontgomeryAsEdwards, "montgomery-as-edwards"),
+];
+
+impl Adaptation {
+    /// All that exist.
+    pub fn all() -> impl Iterator<Item = Self> {
+        NAMES.into_iter().map(|(adaptation, _)| adaptation).chain(OPTIONAL.map(Self::Omit))
+    }
+}
+
+impl fmt::Display for Adaptation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Omit(attribute) => write!(f, "omit:{}", pkcs11_names::attribute(attribute.0)),
+            _ => NAMES.iter().filter(|(named, _)| named == self).try_for_each(|(_, name)| f.write_str(name)),
+        }
+    }
+}
+
+impl FromStr for Adaptation {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Self::all().find(|known| known.to_string() == text).ok_or_else(|| {
+            let known: Vec<_> = Self::all().map(|known| known.to_string()).collect();
+            format!("{text:?} is not one of {}", known.join(", "))
+        })
+    }
+}
+
+impl Dialect {
+    /// The adaptations of all calls, in the words of the configuration.
+    pub fn names(&self) -> Vec<String> {
+        let all: Form = self.forms.values().flatten().copied().collect();
+        all.iter().map(ToString::to_string).collect()
+    }
 }
 
 #[cfg(test)]

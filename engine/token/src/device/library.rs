@@ -1,12 +1,12 @@
-//! The vendors' libraries in this process. Each is loaded once, and never unloaded.
+//! The vendors' libraries in this process. Each is loaded once, and never unloaded. A token in one of them is opened
+//! only once.
 
-use super::slot_lock::SlotLock;
 use crate::backend::Module;
 use crate::error::Fault;
 use crate::{ModuleSource, Result, TokenError};
 use cryptoki_sys::CKR_CRYPTOKI_ALREADY_INITIALIZED;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 struct Library {
@@ -62,5 +62,33 @@ pub fn reconnect(source: &ModuleSource) {
         // If these fail, so does the next call, and its caller reconnects again.
         let _ = module.finalize();
         let _ = module.initialize(initialize_args.as_deref());
+    }
+}
+
+static USED_SLOTS: Mutex<BTreeSet<(usize, u64)>> = Mutex::new(BTreeSet::new());
+
+/// The exclusive use of a slot by one handle. A login, the lock and the search apply to the whole process.
+pub(crate) struct SlotLock(usize, u64);
+
+impl SlotLock {
+    /// True if a handle of this process uses a slot of this library.
+    pub fn is_any_taken(module: &Module) -> bool {
+        USED_SLOTS.lock().iter().any(|(used, _)| *used == std::ptr::from_ref(module).addr())
+    }
+
+    /// Fails if another handle of this process uses the slot.
+    pub fn take(module: &'static Module, slot: u64) -> Result<Self> {
+        let slot_id = (std::ptr::from_ref(module).addr(), slot);
+        if USED_SLOTS.lock().insert(slot_id) {
+            Ok(Self(slot_id.0, slot_id.1))
+        } else {
+            Err(TokenError::InUse)
+        }
+    }
+}
+
+impl Drop for SlotLock {
+    fn drop(&mut self) {
+        USED_SLOTS.lock().remove(&(self.0, self.1));
     }
 }

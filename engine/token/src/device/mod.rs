@@ -14,7 +14,6 @@ pub(crate) mod library; // loads and reconnects the libraries of vendors
 pub(crate) mod raw; // templates and mechanisms as C structures
 pub(crate) mod session; // creates keys in the token's dialect, and checks their protection
 pub(crate) mod slot; // finds and opens tokens
-pub(crate) mod slot_lock; // keeps a process from opening a token twice
 pub(crate) mod source; // which library and token are configured
 pub(crate) mod tag; // identifies keyraft's objects in a token
 pub(crate) mod temp_objects; // temporary session objects

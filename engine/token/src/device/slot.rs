@@ -7,9 +7,9 @@
 
 use super::dialect::{Adaptation, Dialect};
 use super::fips;
+use super::library::SlotLock;
 use super::library::{self, load};
 use super::session::{self, Device, Role};
-use super::slot_lock::SlotLock;
 use super::tag::Tag;
 use super::template::{self, Template};
 use super::throwaway::Throwaway;

@@ -1,6 +1,5 @@
 //! Learns the dialect of a token and tests its capabilities, because the advertised flags are unreliable.
 
-mod optional_curves; // the curves that many tokens lack
 mod steps; // the tests
 
 use crate::checks::finding::Finding;

@@ -1,11 +1,11 @@
 //! The tests of the probe. Each makes the calls that a member makes later, with session objects, and compares the
-//! results with those of another implementation.
+//! results with those of another implementation. Many tokens lack some curves, so a missing one is no finding.
 
+use super::Probe;
 use crate::backend::Handle;
-use crate::checks::known_answers;
-use crate::checks::known_answers::{SECRET, fixed_value};
+use crate::checks::known_answers::{self, SECRET, fixed_value};
 use crate::device::dialect::{Adaptation, Dialect};
-use crate::device::session::Session;
+use crate::device::session::{Role, Session};
 use crate::device::temp_objects::TempObjects;
 use crate::device::template::{self, Template};
 use crate::error::retry;
@@ -15,9 +15,10 @@ use crate::objects::public_key::{create_public, read_public};
 use crate::wrapping_keys::cloning_key::{agree, ecdh, generate_agreement_pair};
 use crate::wrapping_keys::known_key::KnownKey;
 use crate::wrapping_keys::smk::{self, Purpose, SMK, smk_template};
-use crate::{RecoveryKey, Result, TokenError};
+use crate::{Finding, RecoveryKey, Result, TokenError};
+use cryptoki_sys::{CKM_EC_EDWARDS_KEY_PAIR_GEN, CKM_EC_MONTGOMERY_KEY_PAIR_GEN};
 use keyraft_core::domain::{
-    AttributeType as A, Attributes, CloningKey, Curve, KeyAlgorithm, Mechanism, ObjectClass,
+    AttributeType as A, Attributes, CloningKey, Curve, KeyAlgorithm, Mechanism, MechanismInfo, ObjectClass,
 };
 use keyraft_core::key_encoding::{PrivateKey, PublicKey, octet_string};
 
@@ -277,5 +278,63 @@ impl Step<'_> {
             self.temporary.add(secret);
         }
         Ok(())
+    }
+}
+
+impl Probe<'_> {
+    pub(super) fn test_optional_curves(&mut self) {
+        self.find_montgomery_generator();
+        let passed = KeyAlgorithm::optional_curves().filter(|key| self.test_curve(*key));
+        let names: Vec<_> = passed.map(|key| key.to_string()).collect();
+        if !names.is_empty() {
+            self.findings.push(Finding::ok("further curves", names.join(", ")));
+        }
+    }
+
+    fn find_montgomery_generator(&mut self) {
+        let mut dialect = self.device.dialect.write();
+        if self.profile.generates(KeyAlgorithm::X25519) {
+            return;
+        } else if self.profile.is_softhsm() {
+            dialect.learn(None, Adaptation::MontgomeryAsEdwards);
+        }
+        let edwards = self.profile.mechanism(CKM_EC_EDWARDS_KEY_PAIR_GEN);
+        if let Some(info) = edwards.filter(|_| dialect.has(Adaptation::MontgomeryAsEdwards)) {
+            self.profile.mechanisms.push(MechanismInfo { number: CKM_EC_MONTGOMERY_KEY_PAIR_GEN, ..info });
+            self.profile.mechanisms.sort_unstable();
+        }
+    }
+
+    /// Adds a curve to the profile if the token has it.
+    fn test_curve(&mut self, key: KeyAlgorithm) -> bool {
+        let generates = self.profile.generates(key);
+        // The usual curve of the type has taught the dialect, so a refusal starts no search for another form.
+        let (is_possible, role) = match key {
+            KeyAlgorithm::X25519 => (generates, Role::Probe),
+            KeyAlgorithm::X448 => (self.profile.supports(KeyAlgorithm::X25519, true).is_ok(), Role::Worker),
+            KeyAlgorithm::Ed448 => (self.profile.supports(KeyAlgorithm::Ed25519, true).is_ok(), Role::Worker),
+            _ => (self.profile.supports(P256, false).is_ok(), Role::Worker),
+        };
+        if !is_possible || self.profile.check_approved(key).is_err() {
+            return false;
+        }
+        let wraps = |step: &mut Step<'_>| -> Result<()> {
+            step.reads(key)?;
+            if generates {
+                step.creates(key)?;
+                step.writes(key)?;
+            }
+            Ok(())
+        };
+        if self.test_as(role, wraps).is_ok() {
+            if role == Role::Probe {
+                // Only the dialect needs this call.
+                let _ = self.test_as(role, |step| step.imports_value(key));
+            }
+            return self.profile.supported_key_types.insert(key);
+        }
+        key.is_rfc8410()
+            && self.test_as(role, |step| step.transfers_by_value(key)).is_ok()
+            && self.profile.supported_in_memory.insert(key)
     }
 }

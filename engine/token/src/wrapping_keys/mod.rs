@@ -21,7 +21,6 @@ pub(crate) mod locked_store; // the locked SMKs in this token
 pub(crate) mod pin_key; // seals secrets with the key of another device
 pub(crate) mod recovery_key; // RSA operations outside of the token
 pub(crate) mod recovery_session; // the work with the private recovery key
-mod recovery_signature; // approvals by the recovery key
 pub(crate) mod rotation; // replaces the SMK
 pub(crate) mod smk; // the SMK, and the member's RSA keys
 pub(crate) mod ways_out; // tries to get a locked key out of the token // a wrapping key that this process knows

@@ -1,6 +1,8 @@
 //! The work with the private recovery key. It happens in that key's own token, if it has one that wraps keys, and
 //! creates only session objects.
 //!
+//! The recovery key also signs, to approve a request in place of the operators.
+//!
 //! Its input comes from a backup or from a member, and may be forged. Every SMK is tested against its check value
 //! before it is used, and an ordinary one must unwrap itself, so that a locked SMK cannot be passed off as an ordinary
 //! one. If the recovery key is a file, or its token only decrypts, the SMKs are within reach of this process.
@@ -11,7 +13,7 @@ use super::recovery_key::encrypt;
 use super::smk::{
     MEMBER_KEY, SMK, check_self_blob, generate_extractable_smk, import_recovery_key, parse_rsa, smk_template,
 };
-use crate::backend::Handle;
+use crate::backend::{Handle, Operation};
 use crate::device::dialect::{Dialect, OaepHash};
 use crate::device::session::{Device, Role, Session};
 use crate::device::temp_objects::TempObjects;
@@ -23,13 +25,15 @@ use crate::objects::public_key::{create_public, wrap_for};
 use crate::workers::watchdog::Work;
 use crate::{
     Delivery, DialectOverrides, PinKeyDevice, RecoveryKey, Result, Token, TokenError, TokenErrorCause,
-    TransferMode, probe,
+    TransferMode, fingerprint_without_token, key_math, probe,
 };
-use crate::{fingerprint_without_token, key_math};
-use cryptoki_sys::CKR_MECHANISM_PARAM_INVALID;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
+use const_oid::db::rfc5912::ID_SHA_256;
+use cryptoki_sys::{CKM_RSA_PKCS, CKM_RSA_X_509, CKR_MECHANISM_PARAM_INVALID};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, ClonedKey, EnvelopeContent, Generation, KeyAlgorithm,
-    KeyFingerprint, LockedSmk, NoFingerprint, ObjectClass, Residency, WrappedKey,
+    AttributeRecord, AttributeType as A, ClonedKey, EnvelopeContent, Fingerprint, Generation, KeyAlgorithm,
+    KeyFingerprint, LockedSmk, Mechanism, NoFingerprint, ObjectClass, Residency, WrappedKey, digest_info,
 };
 use keyraft_core::key_encoding::{PublicKey, trim};
 use keyraft_core::limits::WRAPPED_KEY_MAX_BYTES;
@@ -479,4 +483,34 @@ fn unwrap_extractable(
 /// The template of an SMK that can be wrapped, and used for nothing.
 fn movable() -> Template {
     template::key(SMK, false, true, true).usages(ObjectClass::SecretKey, |_| false)
+}
+
+const CANNOT_SIGN: TokenError = TokenError::BadInput("the recovery key cannot sign");
+
+impl RecoveryKey {
+    /// Signs by PKCS#1 v1.5 with SHA-256. Blocks.
+    ///
+    /// # Errors
+    /// Its token lets it neither sign, nor decrypt without padding.
+    pub fn sign(&self, message: &[u8]) -> Result<Vec<u8>> {
+        let [modulus, _] = self.public_key().rsa_numbers().ok_or(CANNOT_SIGN)?;
+        let length = trim(modulus).len();
+        let Some(token) = self.token() else {
+            let (key, mut signature) =
+                (RsaKeyPair::from_pkcs8(self.pkcs8()?).map_err(|_| CANNOT_SIGN)?, vec![0; length]);
+            key.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), message, &mut signature)
+                .map_err(|_| CANNOT_SIGN)?;
+            return Ok(signature);
+        };
+        let run = |operation, mechanism, input: &[u8]| -> Result<Vec<u8>> {
+            let output =
+                token.device.open()?.run(operation, &Mechanism::plain(mechanism), token.key, input)?;
+            Ok([&vec![0; length.saturating_sub(output.len())], &output[..]].concat())
+        };
+        let info = digest_info(ID_SHA_256, &Fingerprint::of(message).0);
+        // A recovery key needs only CKA_DECRYPT. Decrypting the padded digest is the same computation as signing it.
+        let padded = [&[0, 1][..], &vec![0xFF; length.saturating_sub(info.len() + 3)], &[0], &info].concat();
+        run(Operation::Sign, CKM_RSA_PKCS, &info)
+            .or_else(|refusal| run(Operation::Decrypt, CKM_RSA_X_509, &padded).map_err(|_| refusal))
+    }
 }
