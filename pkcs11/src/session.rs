@@ -1,12 +1,12 @@
 //! Sessions with their operations. An operation is removed from its session while a member executes it, so
 //! that no lock is held during a call.
 
-use crate::hash::Hasher;
-use crate::multipart_message::MultipartMessage;
-use crate::object::{Object, ObjectContent};
+use crate::mechanism::hash::Hasher;
+use crate::operation::multipart_message::MultipartMessage;
 use crate::operation::{KeyedOperation, OperationKind};
 use crate::rv::{Result, Rv};
 use crate::slot::Slot;
+use crate::slot::object::{Object, ObjectContent};
 use cryptoki_sys::{
     CK_STATE, CKR_OPERATION_ACTIVE, CKR_OPERATION_NOT_INITIALIZED, CKR_STATE_UNSAVEABLE,
     CKS_RO_PUBLIC_SESSION, CKS_RO_USER_FUNCTIONS, CKS_RW_PUBLIC_SESSION, CKS_RW_SO_FUNCTIONS,

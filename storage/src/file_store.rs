@@ -3,7 +3,7 @@
 use crate::checkpoint;
 use crate::envelope_files::EnvelopeFiles;
 use crate::log::SharedStorage;
-use crate::log_writer::Operation;
+use crate::log::writer::Operation;
 use keyraft_state::domain::{ContentKey, Envelope, LogIndex};
 use keyraft_state::store::{Checkpoint, DiskUse, FileRepair, Inspection, Store, is_disk_full};
 use parking_lot::Mutex;

@@ -2,8 +2,9 @@
 //! of the file, and again as the body after a valid checksum, because random bytes never have one. Returns
 //! whether the body was accepted.
 
-use crate::log_files::StoredEntry;
-use crate::{checkpoint, envelope_files, record, vote_store, watermarks};
+use crate::log::files::StoredEntry;
+use crate::log::{vote_store, watermarks};
+use crate::{checkpoint, envelope_files, record};
 use keyraft_state::domain::ContentKey;
 
 /// A log entry, after the committed log id.

@@ -19,14 +19,9 @@ mod file_store; // envelopes and checkpoints
 pub mod fuzz_entry_points; // decoders, for fuzz targets only
 pub mod limits; // limits of this crate
 mod log; // openraft's log storage
-mod log_files; // the log on disk
-mod log_tail; // the latest log entries in memory
-mod log_writer; // the thread that writes the log
 mod record; // the format of records
 mod recover; // recovery after a restart
 mod segment_dir; // a directory of numbered files
-mod vote_store; // the vote in sled
-mod watermarks; // up to where the log was acknowledged
 
 pub use error::StorageError;
 pub use file_store::FileStore;

@@ -3,7 +3,7 @@
 use crate::Tag;
 use crate::failure::{Reason, Result, unsupported};
 use crate::message::{Header, Version, batch_item, response};
-use crate::multi_part::MultiPart;
+use crate::operation::multi_part::MultiPart;
 use crate::operation::{self, Call, Operation};
 use crate::slot::Slot;
 use crate::ttlv::{self, Item, secret};

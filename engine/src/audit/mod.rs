@@ -4,41 +4,24 @@
 //! Invariants: a head is only published after its record was synced. Synced bytes are never changed. A file is only
 //! deleted after all other members hold a head that allows it.
 
-mod callers; // forbidden requests, logins by certificate, and messages
-mod details; // names and results in records
-mod enqueue; // hands records to the writer, and waits for it
-mod fetch; // sends the files to operators
-mod files; // names and reads the files
-mod fingerprints; // the fingerprints of the keys in records
-mod gaps; // what the logs of a group lack (pure)
-mod heads; // the heads that this member holds for the others
-mod kept; // keeps the records of each share when a file is deleted
-mod log_files; // all files of a log, in a directory or copied
-mod own_records; // what a member records without a request
-mod queue; // records that wait for the disk (pure)
-mod reader; // reads and merges logs
-mod record; // a record and its line (pure)
+mod chain; // the files, and how they are written, read and verified
 mod recording; // records requests
-mod requests; // what is recorded about each request (pure)
 mod task; // writes the log, and exchanges its head
 #[cfg(test)]
 mod tests;
-mod uses; // which uses are recorded, and which keys have signed
-mod verify; // checks a chain against heads
-mod writer; // appends to the files
 
-pub use files::{AuditFile, FileContent, directory, list_files};
-pub use gaps::{Gap, GapKind, GapSearch};
-pub use heads::HeadFile;
-pub use log_files::LogFiles;
-pub use queue::Queue;
-pub use reader::{Line, merge_by_time, read_log};
-pub use record::{Class, Outcome, Record, sha256_hex, share};
+pub use chain::files::{AuditFile, FileContent, directory, list_files};
+pub use chain::gaps::{Gap, GapKind, GapSearch};
+pub use chain::heads::HeadFile;
+pub use chain::log_files::LogFiles;
+pub use chain::reader::{Line, merge_by_time, read_log};
+pub use chain::record::{Class, Outcome, Record, sha256_hex, share};
+pub use chain::verify::{Verification, continues, verify};
+pub use chain::writer::Writer;
 pub(crate) use recording::AuditedRequest;
-pub(crate) use requests::{add_answer, describe_call, describe_request, describe_values};
-pub use uses::KeyInUse;
-pub use verify::{Verification, continues, verify};
-pub use writer::Writer;
+pub(crate) use recording::requests::{add_answer, describe_call, describe_request, describe_values};
+pub use recording::uses::KeyInUse;
+pub use task::queue::Queue;
 
 use crate::context::Context;
 use crate::keyring::Keyring;
@@ -46,7 +29,6 @@ use crate::quorum::Quorum;
 use crate::reconciler::ObjectIndex;
 use crate::telemetry::LogThrottle;
 use crate::transport::ConnectionId;
-use enqueue::WriteStatus;
 use keyraft_core::domain::{MemberId, Principal};
 use keyraft_core::events::Event;
 use keyraft_protocol::AuditHead;
@@ -56,6 +38,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use task::enqueue::WriteStatus;
 use tokio::sync::Notify;
 
 /// What requests share with the task that writes the audit log.

@@ -198,7 +198,7 @@ fn quiet_share_outlasts_a_busy_one_and_every_change_of_its_records_is_found() {
 #[test]
 fn name_of_a_file_stays_in_the_directory() {
     let path = |share: &str| {
-        super::kept::path_of(
+        super::chain::kept::path_of(
             "audit".as_ref(),
             &keyraft_protocol::AuditFileName { share: Some(share.into()), first: 1 },
         )

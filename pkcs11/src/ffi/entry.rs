@@ -1,8 +1,8 @@
 //! Turns a table of functions into entry points for C.
 
 use super::active::Active;
-use crate::initialization;
 use crate::module::Module;
+use crate::module::initialization;
 use crate::rv::{Result, Rv};
 use crate::session::Session;
 use cryptoki_sys::*;

@@ -2,9 +2,9 @@
 //! safe bodies.
 
 use super::input::{BAD, BytePtr, LengthPtr, NOT_SUPPORTED, ObjectHandle, to_usize};
+use crate::module::{self, create, digest, info, message, search};
 use crate::operation::OperationKind as Kind;
 use crate::rv::Rv;
-use crate::{create, digest, info, message, module, search};
 use cryptoki_sys::*;
 use std::ffi::c_void;
 

@@ -3,7 +3,7 @@
 use super::input::BAD;
 use super::interfaces::{INTERFACES, find_interface};
 use super::{functions::*, message_encryption::*};
-use crate::{info, initialization};
+use crate::module::{info, initialization};
 use cryptoki_sys::*;
 use std::ffi::c_void;
 

@@ -2,7 +2,7 @@
 
 use super::input::ObjectHandle;
 use super::parameters::GcmMessage;
-use crate::message;
+use crate::module::message;
 use crate::operation::OperationKind as Kind;
 use crate::output::{Output, OutputBuffer};
 use crate::rv::{Result, Rv};

@@ -1,7 +1,7 @@
 //! Reads mechanisms with their parameters.
 
 use super::input::{BAD, bytes, optional, to_usize};
-use crate::message;
+use crate::module::message;
 use crate::operation::ReturnIv;
 use crate::rv::{Result, Rv};
 use crate::session::Session;

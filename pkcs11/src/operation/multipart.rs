@@ -1,8 +1,8 @@
 //! The Update and Final functions of operations with a key.
 
+use super::cipher_stream::{CipherStream, StreamPiece};
+use super::member_stream::MemberStream;
 use super::{CollectedData, KeyedOperation, OperationKind};
-use crate::cipher_stream::{CipherStream, StreamPiece};
-use crate::member_stream::MemberStream;
 use crate::output::{Output, OutputBuffer};
 use crate::rv::{Result, Rv};
 use crate::slot::Slot;

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::config::Config;
+use crate::module::search::{find, find_final, find_init};
 use crate::module::{Module, read_attributes};
-use crate::search::{find, find_final, find_init};
 use cryptoki_sys::CKF_SERIAL_SESSION;
 use keyraft_client::domain::{AttributeRecord, AttributeType, Attributes, ObjectClass};
 

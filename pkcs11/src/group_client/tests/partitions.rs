@@ -3,10 +3,10 @@
 use super::start::{answer, granted};
 use super::*;
 use crate::config::Config;
-use crate::group_slots::{GroupSlots, LIST_REFRESH_TIMEOUT};
-use crate::info;
+use crate::module::info;
 use crate::module::{Module, random};
 use crate::slot::FIRST_INFO_TIMEOUT;
+use crate::slot::group_slots::{GroupSlots, LIST_REFRESH_TIMEOUT};
 use cryptoki_sys::{CKF_SERIAL_SESSION, CKM_ECDSA, CKR_SLOT_ID_INVALID, CKR_TOKEN_NOT_PRESENT, CKU_USER};
 use keyraft_client::clock::Clock;
 use keyraft_client::domain::PartitionId;

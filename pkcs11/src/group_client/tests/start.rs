@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::config::Config;
-use crate::info;
 use crate::module::Module;
-use crate::object::Object;
+use crate::module::info;
+use crate::module::search::find_init;
 use crate::operation::{KeyedOperation, OperationKind};
 use crate::output::OutputBuffer;
-use crate::search::find_init;
 use crate::slot::Slot;
+use crate::slot::object::Object;
 use cryptoki_sys::{CKF_SERIAL_SESSION, CKF_SIGN, CKM_ECDSA, CKU_USER};
 use keyraft_client::clock::Clock;
 use keyraft_client::domain::{

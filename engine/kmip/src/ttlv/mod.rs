@@ -1,0 +1,319 @@
+//! TTLV, the encoding of KMIP: each item is a tag, a type, a length and a value, padded to eight bytes. The
+//! decoder limits the depth and the number of items. Strings are wiped on drop and never printed, because they
+//! can be keys, PINs and plaintexts.
+
+pub(crate) mod fields; // reads the fields of a structure (pure)
+pub(crate) mod names; // the names of the values of enumerations
+pub(crate) mod tag; // the tags of items
+
+use crate::Tag;
+use keyraft_core::limits;
+use keyraft_protocol::SecretBytes;
+use zeroize::Zeroizing;
+
+/// The length of tag, type and length together.
+pub const HEADER_BYTES: usize = 8;
+const ALIGNMENT_BYTES: usize = 8;
+const STRUCTURE: u8 = 1;
+
+/// A tagged value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    /// What it means.
+    pub tag: Tag,
+    /// Its value.
+    pub value: Value,
+}
+
+/// The types of values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    /// Further items.
+    Structure(Vec<Item>),
+    /// A number or a bit mask.
+    Integer(i32),
+    /// A long number.
+    LongInteger(i64),
+    /// A number in two's complement, in a multiple of eight bytes.
+    BigInteger(SecretBytes),
+    /// One of the constants that the tag has.
+    Enumeration(u32),
+    /// True or false.
+    Boolean(bool),
+    /// UTF-8.
+    Text(SecretBytes),
+    /// A byte string.
+    Bytes(SecretBytes),
+    /// Seconds since 1970.
+    DateTime(i64),
+    /// Seconds.
+    Interval(u32),
+    /// Microseconds since 1970.
+    DateTimeExtended(i64),
+}
+
+/// Why bytes are not accepted as TTLV.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// The header is not that of a request.
+    #[error("it is not a KMIP request in TTLV")]
+    NoRequest,
+    /// The message is over its limit.
+    #[error("it has more than {} bytes", limits::KMIP_MESSAGE_MAX_BYTES)]
+    TooLong,
+    /// An item ends after its structure or the message.
+    #[error("an item is longer than what contains it")]
+    Truncated,
+    /// The type is unknown, or the length or the value does not fit it.
+    #[error("the value of {0} does not fit its type")]
+    BadValue(Tag),
+    /// The structures are over their limit.
+    #[error("it has more than {} nested structures", limits::KMIP_DEPTH_MAX)]
+    TooDeep,
+    /// The items are over their limit.
+    #[error("it has more than {} items", limits::KMIP_ITEMS_MAX)]
+    TooManyItems,
+}
+
+impl Tag {
+    /// A structure with this tag.
+    pub fn structure(self, items: impl IntoIterator<Item = Item>) -> Item {
+        self.with(Value::Structure(items.into_iter().collect()))
+    }
+
+    /// An integer with this tag.
+    pub fn integer(self, number: i32) -> Item {
+        self.with(Value::Integer(number))
+    }
+
+    /// An enumeration with this tag.
+    pub fn enumeration(self, number: u32) -> Item {
+        self.with(Value::Enumeration(number))
+    }
+
+    /// A boolean with this tag.
+    pub fn boolean(self, flag: bool) -> Item {
+        self.with(Value::Boolean(flag))
+    }
+
+    /// A date with this tag.
+    pub fn date(self, seconds: i64) -> Item {
+        self.with(Value::DateTime(seconds))
+    }
+
+    /// A text with this tag.
+    pub fn text(self, text: &str) -> Item {
+        self.with(Value::Text(secret(text.as_bytes())))
+    }
+
+    /// A byte string with this tag.
+    pub fn bytes(self, bytes: &[u8]) -> Item {
+        self.with(Value::Bytes(secret(bytes)))
+    }
+
+    /// Any value with this tag.
+    pub fn with(self, value: Value) -> Item {
+        Item { tag: self, value }
+    }
+}
+
+pub(crate) fn secret(bytes: &[u8]) -> SecretBytes {
+    SecretBytes(Zeroizing::new(bytes.to_vec()))
+}
+
+/// The length of the request that begins with this header, including the header.
+///
+/// # Errors
+/// It is no request, or too long.
+pub fn request_bytes(header: [u8; HEADER_BYTES]) -> Result<usize, DecodeError> {
+    let (tag, kind, length) = split_header(header);
+    if (tag, kind) != (Tag::REQUEST_MESSAGE, STRUCTURE) {
+        return Err(DecodeError::NoRequest);
+    }
+    let total = length.checked_add(HEADER_BYTES);
+    total.filter(|total| *total <= limits::KMIP_MESSAGE_MAX_BYTES).ok_or(DecodeError::TooLong)
+}
+
+fn split_header([a, b, c, kind, length @ ..]: [u8; HEADER_BYTES]) -> (Tag, u8, usize) {
+    (Tag(u32::from_be_bytes([0, a, b, c])), kind, u32::from_be_bytes(length) as usize)
+}
+
+/// Reads a sequence of items.
+///
+/// # Errors
+/// The bytes are no TTLV, or over a limit.
+pub fn decode(bytes: &[u8]) -> Result<Vec<Item>, DecodeError> {
+    decode_items(bytes, 0, &mut 0)
+}
+
+fn decode_items(mut bytes: &[u8], depth: usize, count: &mut usize) -> Result<Vec<Item>, DecodeError> {
+    if depth > limits::KMIP_DEPTH_MAX {
+        return Err(DecodeError::TooDeep);
+    }
+    let mut items = Vec::new();
+    while !bytes.is_empty() {
+        *count += 1;
+        if *count > limits::KMIP_ITEMS_MAX {
+            return Err(DecodeError::TooManyItems);
+        }
+        let (header, rest) = bytes.split_first_chunk().ok_or(DecodeError::Truncated)?;
+        let (tag, kind, length) = split_header(*header);
+        let content = rest.get(..length).ok_or(DecodeError::Truncated)?;
+        bytes = rest.get(length.next_multiple_of(ALIGNMENT_BYTES)..).ok_or(DecodeError::Truncated)?;
+        items.push(tag.with(match kind {
+            STRUCTURE => Value::Structure(decode_items(content, depth + 1, count)?),
+            _ => decode_primitive(kind, content).ok_or(DecodeError::BadValue(tag))?,
+        }));
+    }
+    Ok(items)
+}
+
+fn decode_primitive(kind: u8, content: &[u8]) -> Option<Value> {
+    let short = || content.try_into().ok().map(u32::from_be_bytes);
+    let long = || content.try_into().ok().map(i64::from_be_bytes);
+    Some(match kind {
+        2 => Value::Integer(short()?.cast_signed()),
+        3 => Value::LongInteger(long()?),
+        4 if content.len().is_multiple_of(ALIGNMENT_BYTES) => Value::BigInteger(secret(content)),
+        5 => Value::Enumeration(short()?),
+        // TTLV allows only 0 and 1, but p11kmip writes its 1 in the byte order of its host.
+        6 => Value::Boolean(long()? != 0),
+        7 if std::str::from_utf8(content).is_ok() => Value::Text(secret(content)),
+        8 => Value::Bytes(secret(content)),
+        9 => Value::DateTime(long()?),
+        10 => Value::Interval(short()?),
+        11 => Value::DateTimeExtended(long()?),
+        _ => return None,
+    })
+}
+
+/// Writes a sequence of items.
+pub fn encode(items: &[Item]) -> Zeroizing<Vec<u8>> {
+    // A buffer that grows would leave copies that are not wiped.
+    let mut out = Zeroizing::new(Vec::with_capacity(items.iter().map(Item::encoded_bytes).sum()));
+    items.iter().for_each(|item| item.write(&mut out));
+    out
+}
+
+impl Item {
+    /// The length of its encoding, with header and padding.
+    pub fn encoded_bytes(&self) -> usize {
+        HEADER_BYTES + self.type_and_length().1.next_multiple_of(ALIGNMENT_BYTES)
+    }
+
+    fn type_and_length(&self) -> (u8, usize) {
+        match &self.value {
+            Value::Structure(items) => (STRUCTURE, items.iter().map(Self::encoded_bytes).sum()),
+            Value::Integer(_) => (2, 4),
+            Value::LongInteger(_) => (3, 8),
+            Value::BigInteger(bytes) => (4, bytes.0.len()),
+            Value::Enumeration(_) => (5, 4),
+            Value::Boolean(_) => (6, 8),
+            Value::Text(bytes) => (7, bytes.0.len()),
+            Value::Bytes(bytes) => (8, bytes.0.len()),
+            Value::DateTime(_) => (9, 8),
+            Value::Interval(_) => (10, 4),
+            Value::DateTimeExtended(_) => (11, 8),
+        }
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        let (kind, length) = self.type_and_length();
+        out.extend(&self.tag.0.to_be_bytes()[1..]);
+        out.push(kind);
+        out.extend(u32::try_from(length).expect("values are limited to megabytes").to_be_bytes());
+        match &self.value {
+            Value::Structure(items) => items.iter().for_each(|item| item.write(out)),
+            Value::Integer(number) => out.extend(number.to_be_bytes()),
+            Value::Enumeration(number) | Value::Interval(number) => out.extend(number.to_be_bytes()),
+            Value::LongInteger(number) | Value::DateTime(number) | Value::DateTimeExtended(number) => {
+                out.extend(number.to_be_bytes());
+            }
+            Value::Boolean(flag) => out.extend(u64::from(*flag).to_be_bytes()),
+            Value::BigInteger(bytes) | Value::Text(bytes) | Value::Bytes(bytes) => {
+                out.extend_from_slice(&bytes.0);
+            }
+        }
+        out.resize(out.len().next_multiple_of(ALIGNMENT_BYTES), 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TAG: Tag = Tag(0x42_0020);
+
+    fn hex(text: &str) -> Vec<u8> {
+        data_encoding::HEXUPPER.decode(text.replace(' ', "").as_bytes()).expect("is hexadecimal")
+    }
+
+    /// KMIP 1.4, 9.1.2.
+    #[test]
+    fn examples_of_the_specification_are_read_and_written() {
+        let big = "0000000003FD35EB6BC2DF4618080000";
+        let inner = vec![Tag(0x42_0004).enumeration(254), Tag(0x42_0005).integer(255)];
+        for (value, encoded) in [
+            (Value::Integer(8), "02 00000004 0000000800000000"),
+            (Value::LongInteger(123_456_789_000_000_000), "03 00000008 01B69B4BA5749200"),
+            (Value::BigInteger(secret(&hex(big))), "04 00000010 0000000003FD35EB6BC2DF4618080000"),
+            (Value::Enumeration(255), "05 00000004 000000FF00000000"),
+            (Value::Boolean(true), "06 00000008 0000000000000001"),
+            (Value::Text(secret(b"Hello World")), "07 0000000B 48656C6C6F20576F726C640000000000"),
+            (Value::Bytes(secret(&[1, 2, 3])), "08 00000003 0102030000000000"),
+            (Value::DateTime(1_205_495_800), "09 00000008 0000000047DA67F8"),
+            (Value::Interval(10 * 24 * 3600), "0A 00000004 000D2F0000000000"),
+            (
+                Value::Structure(inner),
+                "01 00000020 420004 05 00000004 000000FE00000000 420005 02 00000004 000000FF00000000",
+            ),
+        ] {
+            let (items, encoded) = (vec![TAG.with(value)], hex(&format!("420020 {encoded}")));
+            assert_eq!((&*encode(&items), items[0].encoded_bytes()), (&encoded, encoded.len()));
+            assert_eq!(decode(&encoded), Ok(items));
+        }
+    }
+
+    #[test]
+    fn every_boolean_but_zero_is_true() {
+        for (bytes, flag) in
+            [("0100000000000000", true), ("FFFFFFFFFFFFFFFF", true), ("0000000000000000", false)]
+        {
+            assert_eq!(decode(&hex(&format!("420020 06 00000008 {bytes}"))), Ok(vec![TAG.boolean(flag)]));
+        }
+    }
+
+    #[test]
+    fn malformed_items_are_refused() {
+        for (encoded, error) in [
+            ("02 000000", DecodeError::Truncated),
+            ("08 00000003 010203", DecodeError::Truncated),
+            ("01 FFFFFFFF 0000000000000000", DecodeError::Truncated),
+            ("01 00000008 420004 02 00000004 0000000100000000", DecodeError::Truncated),
+            ("02 00000008 0000000000000001", DecodeError::BadValue(TAG)),
+            ("06 00000004 0000000100000000", DecodeError::BadValue(TAG)),
+            ("07 00000001 FF00000000000000", DecodeError::BadValue(TAG)),
+            ("0C 00000000", DecodeError::BadValue(TAG)),
+        ] {
+            assert_eq!(decode(&hex(&format!("420020 {encoded}"))), Err(error), "{encoded}");
+        }
+    }
+
+    #[test]
+    fn depth_count_and_length_are_limited() {
+        let nested = |depth| encode(&[(0..depth).fold(TAG.integer(1), |item, _| TAG.structure([item]))]);
+        assert!(decode(&nested(limits::KMIP_DEPTH_MAX)).is_ok());
+        assert_eq!(decode(&nested(limits::KMIP_DEPTH_MAX + 1)), Err(DecodeError::TooDeep));
+        let many = |count| encode(&[TAG.structure(vec![TAG.integer(1); count])]);
+        assert!(decode(&many(limits::KMIP_ITEMS_MAX - 1)).is_ok());
+        assert_eq!(decode(&many(limits::KMIP_ITEMS_MAX)), Err(DecodeError::TooManyItems));
+        assert_eq!(request_bytes([0x42, 0, 0x78, 1, 0, 0, 1, 0]), Ok(264));
+        assert_eq!(request_bytes([0x42, 0, 0x78, 1, 1, 0, 0, 0]), Err(DecodeError::TooLong));
+        assert_eq!(request_bytes(*b"GET / HT"), Err(DecodeError::NoRequest));
+    }
+
+    #[test]
+    fn strings_are_not_printed() {
+        assert!(!format!("{:?}", TAG.text("1234")).contains("1234"));
+    }
+}

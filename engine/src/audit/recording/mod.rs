@@ -1,0 +1,295 @@
+//! Records requests in the audit log, and refuses them if that is impossible and the group wants it so.
+
+pub(crate) mod callers;
+pub(crate) mod details; // names and results in records
+pub(crate) mod fingerprints; // the fingerprints of the keys in records
+pub(crate) mod own_records; // what a member records without a request
+pub(crate) mod requests; // what is recorded about each request (pure)
+pub(crate) mod uses; // which uses are recorded, and which keys have signed // forbidden requests, logins by certificate, and messages
+
+use super::{AuditLog, Class, Record, share};
+use crate::audit;
+use crate::telemetry::step_ended;
+use cryptoki_sys::CKR_TOKEN_NOT_PRESENT;
+use fingerprints::UnknownKey;
+use keyraft_core::domain::{AuditFull, GroupOption, MemberId, ObjectId, PartitionId};
+use keyraft_policy::{Admitted, Caller, ValueRequest};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, JoinAnswer, JoinRequest, KeyRef, SlotAnswer,
+    SlotCall,
+};
+use requests::{
+    attempted_use, called_partition, first_disclosed_name, generates_key, requested_name, slot_request,
+};
+use std::sync::atomic::Ordering;
+use uses::{Signing, share_of};
+
+/// What is remembered of a request until its result is there.
+#[must_use]
+pub struct AuditedRequest {
+    pub(super) description: Option<(Class, Record)>,
+    values: Option<ValueRequest>,
+    value_name: Option<String>,
+    partition: PartitionId,
+    attempted: Option<(&'static str, Option<ObjectId>)>,
+    pub(super) signing: Option<Signing>,
+    unknown_key: Option<UnknownKey>,
+}
+
+impl AuditLog {
+    /// Records that a client requests a change. An error if the request must not be executed.
+    pub async fn begin_request(
+        &self,
+        client: &Admitted<'_>,
+        request: &mut ClientRequest,
+    ) -> ApiResult<AuditedRequest> {
+        let (partition, call) = (called_partition(request), slot_request(request));
+        let is_recorded = call.is_some_and(|call| self.records_use(partition, call));
+        let signing = call.and_then(|call| Signing::of(partition, call, is_recorded));
+        let fingerprint =
+            call.filter(|_| is_recorded).map_or(Ok(None), |call| self.session_fingerprint(call));
+        let mut description = self.describe(request, is_recorded);
+        if let Some((class, record)) = &mut description {
+            record.who.clone_from(&client.who().0);
+            record.fingerprint = fingerprint.clone().unwrap_or_default();
+            // An application's login names the person, so its uses need not ask the kernel again.
+            if *class == Class::Change || !matches!(request, ClientRequest::Slot(_)) {
+                self.add_person(client.caller(), record);
+            }
+            // An operator can always let the group continue. The records wait in the queue.
+            let is_exempt = matches!(request, ClientRequest::SetOption(GroupOption::AuditFull(_)));
+            if !is_exempt {
+                self.check_may_record()?;
+            }
+            if *class == Class::Change {
+                let until = self.cx.clock.now() + request.time_left();
+                step_ended("receive");
+                let position = self.enqueue_intent(record);
+                if generates_key(request) && !self.stops_without_audit() {
+                    self.deferred_intent.fetch_max(position.unwrap_or(0), Ordering::Relaxed);
+                    self.awaited.notify_one();
+                } else {
+                    self.wait_for_intent(position, record, is_exempt).await?;
+                }
+                step_ended("audit-request");
+                request.set_time_left(until.saturating_duration_since(self.cx.clock.now()));
+            }
+        }
+        Ok(AuditedRequest {
+            description,
+            values: ValueRequest::of(client.caller(), request),
+            value_name: requested_name(request),
+            partition,
+            signing,
+            unknown_key: fingerprint.err(),
+            attempted: attempted_use(request),
+        })
+    }
+
+    /// Records the result that member `by` has given, and returns what the client may have of it.
+    pub async fn finish_request(
+        &self,
+        client: &Admitted<'_>,
+        audited: AuditedRequest,
+        by: MemberId,
+        mut result: ApiResult<Answer>,
+    ) -> ApiResult<Answer> {
+        let AuditedRequest { description, values, value_name, partition, attempted, signing, unknown_key } =
+            audited;
+        unknown_key.inspect(|key| key.withhold(&mut result));
+        let who = client.who();
+        let lacks_grant = result
+            .as_ref()
+            .is_err_and(|failure| failure.kind == FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT });
+        if let Some((action, object)) = attempted.filter(|_| lacks_grant)
+            && !matches!(description, Some((Class::Change, _)))
+        {
+            // Not once for each partition, because a client can name any number.
+            if self.forbidden.should_log_for(who, action.into(), self.cx.clock.now()) {
+                let brief = || Record {
+                    who: who.0.clone(),
+                    partition: self.shown_partition(partition),
+                    objects: Vec::from_iter(object),
+                    share: Some(share::OTHER.into()),
+                    ..Record::new(action)
+                };
+                self.record_result(
+                    Class::Use,
+                    description.map_or_else(brief, |(_, record)| record),
+                    by,
+                    &result,
+                );
+            }
+        } else if let Some((class, mut record)) = description {
+            self.add_result(&mut record, by, &result);
+            self.add_secret_fingerprint(class, &mut record).await;
+            let position = self.enqueue_record(class, record);
+            if class == Class::Change {
+                // The result is returned in any case, because the change has happened.
+                self.wait_until_synced(position).await;
+                step_ended("audit-result");
+            }
+        }
+        let mut answer = self.release_signature(signing, result)?;
+        if let Some(values) = values {
+            let name = value_name.or_else(|| first_disclosed_name(&answer));
+            self.release_values(client, partition, (values, name), by, &mut answer).await?;
+        }
+        Ok(answer)
+    }
+
+    /// Takes the values that a caller does not get out of its answer, and records the others.
+    async fn release_values(
+        &self,
+        client: &Admitted<'_>,
+        partition: PartitionId,
+        (request, name): (ValueRequest, Option<String>),
+        by: MemberId,
+        answer: &mut Answer,
+    ) -> ApiResult<()> {
+        let enqueue = |class: Class, keys: &[KeyRef], failure: Option<&ApiError>| {
+            let mut record = Record { who: client.who().0.clone(), ..audit::describe_values(keys) };
+            record.partition = self.shown_partition(partition);
+            record.share = Some(share_of(record.partition.as_deref()));
+            self.add_person(client.caller(), &mut record);
+            self.add_fingerprint(&mut record);
+            if let Some(failure) = failure {
+                record.set_failure(failure);
+            }
+            record.executed_by = (by != self.cx.me).then(|| by.to_string());
+            self.add_label(&mut record);
+            name.iter().for_each(|name| record.set_label(name));
+            self.enqueue_record(class, record)
+        };
+        let certificate = self.cx.state.read(|state| client.caller().certificate(state));
+        let released = request.withhold(answer, certificate, keyraft_kmip::add_digest);
+        let keys = released
+            .inspect_err(|failure| _ = enqueue(Class::Use, request.key().as_slice(), Some(failure)))?;
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let mut recorded = self.check_may_record();
+        if recorded.is_ok() {
+            // A TLS server reads a session object in each handshake, which must not wait for the disk.
+            // Neither does a program that reads a value, unless the group stops rather than lose a record.
+            let is_of_values = matches!(&*answer, Answer::Slot(reply) | Answer::Operator { reply, .. } if matches!(reply.answer, SlotAnswer::Values(_)));
+            let waits = keys.iter().any(|key| matches!(key, KeyRef::Object(_)))
+                && (!is_of_values || self.stops_without_audit());
+            // Only callers that wait cannot fill the part of the queue that is reserved for changes.
+            let position = enqueue(if waits { Class::Change } else { Class::Use }, &keys, None);
+            if waits && !self.wait_until_synced(position).await && self.stops_without_audit() {
+                recorded = Err(self.not_written());
+            }
+        }
+        recorded.or_else(|failure| request.without_record(answer, failure))
+    }
+
+    /// Tries to `execute` a call on this thread, with the record of the use.
+    pub fn try_audited_inline(
+        &self,
+        call: &SlotCall,
+        execute: impl FnOnce() -> Option<ApiResult<Answer>>,
+    ) -> Option<ApiResult<Answer>> {
+        let is_recorded = self.records_use(call.partition(), &call.request);
+        // Only the other path can wait for a token to compute a fingerprint.
+        if is_recorded && (self.check_may_record().is_err() || self.needs_token_for(&call.request)) {
+            return None;
+        }
+        let fingerprint = if is_recorded { self.session_fingerprint(&call.request).ok()? } else { None };
+        let result = execute()?;
+        if is_recorded && let Some((class, mut record)) = audit::describe_call(call, true) {
+            (record.who, record.partition) = (call.who.0.clone(), self.shown_partition(call.partition()));
+            record.share = Some(share_of(record.partition.as_deref()));
+            self.record_result(class, Record { fingerprint, ..record }, self.cx.me, &result);
+        }
+        Some(self.release_signature(Signing::of(call.partition(), &call.request, is_recorded), result))
+    }
+
+    /// Executes a request for another member, which has recorded it with its caller. A change is recorded here too,
+    /// so that it is known without that member's disk.
+    pub async fn execute_forwarded<F: Future<Output = ApiResult<Answer>>>(
+        &self,
+        from: MemberId,
+        request: ClientRequest,
+        execute: impl FnOnce(ClientRequest) -> F,
+    ) -> ApiResult<Answer> {
+        let mut description = self.describe(&request, false);
+        if let (Some((_, record)), ClientRequest::Slot(call)) = (&mut description, &request) {
+            record.add_detail(format!("for {}", call.who));
+            record.set("principal", &call.who);
+        }
+        description.iter_mut().for_each(|(_, record)| self.add_approver(&request, record));
+        let result = execute(request).await;
+        if let Some((class, record)) = description {
+            self.record_result(class, Record { who: member_principal(from), ..record }, self.cx.me, &result);
+        }
+        result
+    }
+
+    /// Executes a step of a handshake, and records whether it ended with the delivery of the group's keys. The first
+    /// step is not recorded, because anybody can send it.
+    pub async fn admit_audited<F: Future<Output = ApiResult<JoinAnswer>>>(
+        &self,
+        action: &str,
+        request: JoinRequest,
+        step: impl FnOnce(JoinRequest) -> F,
+    ) -> ApiResult<JoinAnswer> {
+        self.check_may_record()?;
+        let is_proof = matches!(request, JoinRequest::Prove { .. });
+        let result = step(request).await;
+        let mut record = Record { who: "unknown".into(), ..Record::new(action) };
+        match &result {
+            Ok(JoinAnswer::Admitted { delivery, .. }) => {
+                record.who = member_principal(delivery.member);
+                record.add_detail(self.cx.named(delivery.member));
+                record.set("member", delivery.member);
+            }
+            Err(failure) if is_proof && failure.kind == FailureKind::Forbidden => {
+                record.set_failure(failure);
+                record.share = Some(share::OTHER.into());
+            }
+            _ => return result,
+        }
+        self.wait_until_synced(self.enqueue_record(Class::Change, record)).await;
+        self.check_may_record().and(result)
+    }
+
+    fn stops_without_audit(&self) -> bool {
+        self.cx.state.read(|state| state.options().audit_full == AuditFull::Stop)
+    }
+
+    /// The error sends the caller to another member.
+    pub fn check_may_record(&self) -> ApiResult<()> {
+        self.check_open()?;
+        let finding = self.stops_without_audit().then(|| self.audit_finding()).flatten();
+        finding.map_or(Ok(()), |finding| Err(ApiError::new(FailureKind::NotInSync, finding)))
+    }
+
+    pub(super) fn check_open(&self) -> ApiResult<()> {
+        if self.status.read().is_closed {
+            return Err(ApiError::new(
+                FailureKind::Stopping,
+                format!("{} is shutting down", self.cx.named(self.cx.me)),
+            ));
+        }
+        Ok(())
+    }
+
+    async fn wait_for_intent(
+        &self,
+        position: Option<u64>,
+        record: &Record,
+        is_exempt: bool,
+    ) -> ApiResult<()> {
+        if self.wait_until_synced(position).await || is_exempt || !self.stops_without_audit() {
+            return Ok(());
+        }
+        let failure = self.not_written();
+        self.record_result(Class::Change, record.clone(), self.cx.me, &Err(failure.clone()));
+        Err(failure)
+    }
+}
+
+pub(super) fn member_principal(member: MemberId) -> String {
+    Caller::Member(member).principal().0
+}

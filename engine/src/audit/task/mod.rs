@@ -1,0 +1,337 @@
+//! Writes the audit log in batches, and exchanges its head with the other members.
+
+pub(crate) mod enqueue;
+pub(crate) mod fetch; // sends the files to operators
+pub(crate) mod queue; // records that wait for the disk (pure) // hands records to the writer, and waits for it
+
+use super::chain::heads::without_deleted;
+use super::chain::kept;
+use super::{AuditLog, HeadFile, Record, Writer};
+use crate::audit;
+use crate::blocking::spawn_blocking;
+use crate::context::{calls, internal};
+use crate::timer::next_tick;
+use futures::future::join_all;
+use keyraft_core::atomic_file::AtomicFileError;
+use keyraft_core::domain::MemberId;
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, AuditHead, AuditHeadRequest, AuditHeadUpdate, HeldAuditHeads,
+};
+use parking_lot::Mutex;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::sync::Arc;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, error, info, warn};
+
+/// What the blocking work keeps between two batches.
+#[derive(Default)]
+struct Disk {
+    /// None until the log could be opened.
+    writer: Option<Writer>,
+    /// Records that were taken from the queue, and are not synced yet.
+    batch: Vec<Record>,
+    /// False if [`AuditLog::unwritten`] may exist.
+    is_unmarked: bool,
+}
+
+impl AuditLog {
+    async fn wait_for_batch(&self, is_written: bool) {
+        if !is_written {
+            return sleep(limits::AUDIT_RETRY_PAUSE).await;
+        }
+        while self.queue.lock().is_empty() {
+            self.queued.notified().await;
+        }
+        tokio::select! {
+            // Requests that were woken together add their records first.
+            () = self.awaited.notified() => tokio::task::yield_now().await,
+            () = sleep(limits::AUDIT_BATCH_DELAY) => {}
+        }
+    }
+
+    /// Writes the records that wait. False after an error.
+    async fn write_queue(self: &Arc<Self>, disk: &Arc<Mutex<Disk>>) -> bool {
+        loop {
+            let (audit, disk) = (self.clone(), disk.clone());
+            let mut work = spawn_blocking(move || audit.write_batches(&mut disk.lock()));
+            let result = match timeout(limits::AUDIT_SYNC_MAX, &mut work).await {
+                Ok(result) => result,
+                Err(_) => {
+                    self.report_audit_problem("its disk does not answer".into());
+                    work.await
+                }
+            };
+            let count = match result.flatten() {
+                Ok(written) => written,
+                Err(error) => {
+                    self.report_audit_problem(error.to_string());
+                    return false;
+                }
+            };
+            let has_resumed = self.status.write().problem.take().is_some();
+            if has_resumed {
+                info!(code = Event::AuditResumed.code(), "the audit log is written again");
+            }
+            // Under load the queue is never empty. What arrived during a short batch waits for the next one.
+            if self.queue.lock().is_empty() || (count < limits::AUDIT_BATCH_MAX && !has_resumed) {
+                return true;
+            }
+        }
+    }
+
+    /// Writes a batch, and further ones while requests wait, so that the disk is not idle while threads wake each other.
+    /// Returns the number of records in the last one. Blocks.
+    fn write_batches(&self, disk: &mut Disk) -> io::Result<usize> {
+        let end = self.cx.clock.now() + limits::AUDIT_BURST_MAX;
+        loop {
+            let result = self.write_batch(disk);
+            self.mark_unwritten(disk, result.is_err());
+            let count = result?;
+            if !self.status.read().is_awaited() || self.cx.clock.now() >= end {
+                return Ok(count);
+            }
+        }
+    }
+
+    /// A process that never writes a record would leave no trace in the log. Blocks.
+    fn mark_unwritten(&self, disk: &mut Disk, has_failed: bool) {
+        // The failure of the log itself is reported, and a mark that stays only adds a gap.
+        if has_failed {
+            _ = File::options().append(true).create(true).mode(0o600).open(&self.unwritten);
+        } else if !disk.is_unmarked {
+            _ = std::fs::remove_file(&self.unwritten);
+        }
+        disk.is_unmarked = !has_failed;
+    }
+
+    /// Returns the number of records. Blocks.
+    fn write_batch(&self, disk: &mut Disk) -> io::Result<usize> {
+        let writer = match &mut disk.writer {
+            Some(writer) => writer,
+            closed => closed.insert(Writer::open(&self.dir)?),
+        };
+        if disk.batch.is_empty() {
+            disk.batch = self.queue.lock().take_batch();
+            self.record_lost_records();
+        }
+        // Until then, the option and the member list may be old, so no file is given up.
+        let is_confirmed = self.quorum.is_confirmed();
+        let keep = self.cx.state.read(|state| state.options().audit_keep_mib);
+        let head = writer.append(&mut disk.batch, if is_confirmed { keep.bytes() } else { u64::MAX })?;
+        let count = std::mem::take(&mut disk.batch).len();
+        let covered = self.status.write().add_synced(count, head);
+        // A request may have stopped waiting.
+        covered.into_iter().for_each(|request| _ = request.send(()));
+        Ok(count)
+    }
+
+    fn record_lost_records(&self) {
+        let count = self.queue.lock().push_losses(|record| self.stamped(self.own(record)));
+        if count > 0 && self.warnings.should_log(Event::AuditRecordsLost, self.cx.clock.now()) {
+            error!(code = Event::AuditRecordsLost.code(), count, "audit records were lost");
+        }
+    }
+
+    /// Deletes the files that the head has given up. It runs beside the writer, because it reads each of them.
+    async fn delete_old_files(&self) {
+        let mut deleted_before = 1;
+        loop {
+            let before = self.needed_from().min(self.status.read().head.map_or(0, |head| head.kept_from));
+            if before > deleted_before && self.quorum.is_confirmed() {
+                let keep = self.cx.state.read(|state| state.options().audit_keep_mib.bytes());
+                let dir = self.dir.clone();
+                match spawn_blocking(move || kept::delete_oldest(&dir, before, keep)).await.flatten() {
+                    Ok(true) => continue,
+                    Ok(false) => deleted_before = before,
+                    Err(error) if self.warnings.should_log(Event::AuditNotDeleted, self.cx.clock.now()) => {
+                        warn!(code = Event::AuditNotDeleted.code(), %error, "an old file of the audit log cannot be deleted");
+                    }
+                    Err(_) => {}
+                }
+            }
+            next_tick(limits::AUDIT_HEAD_INTERVAL).await;
+        }
+    }
+
+    /// The oldest record that a majority does not know to be given up. Waiting for all would let the log grow without a
+    /// limit while a member is down.
+    fn needed_from(&self) -> u64 {
+        let (holders, published) = (self.cx.other_members(), self.published.lock());
+        let expected = holders.iter().map(|member| published.get(member).map_or(0, |head| head.kept_from));
+        let mut expected = Vec::from_iter(expected.chain([u64::MAX]));
+        expected.sort_unstable();
+        expected[(expected.len() - 1) / 2]
+    }
+
+    /// Sends the head to the members that do not have it.
+    async fn publish_head(&self) {
+        let Some(head) = self.status.read().head else { return };
+        join_all(self.cx.other_members().into_iter().map(|member| async move {
+            if let Err(failure) = self.publish_head_to(member, head).await {
+                debug!(%member, %failure, "a member did not store the head of the audit log; trying again");
+            }
+        }))
+        .await;
+    }
+
+    async fn publish_head_to(&self, member: MemberId, head: AuditHead) -> ApiResult<()> {
+        let previous = self.published.lock().get(&member).copied();
+        if previous == Some(head) {
+            return Ok(());
+        }
+        let store = |previous, continues| {
+            self.call_holder(member, AuditHeadRequest::Store(AuditHeadUpdate { previous, continues, head }))
+        };
+        let mut held = store(previous, true).await?.latest;
+        if held != Some(head) {
+            // Its head is from before this member's start, so the files may have been changed since.
+            held = store(held, self.check_continues(member, held, head).await?).await?.latest;
+        }
+        if held == Some(head) {
+            self.published.lock().insert(member, head);
+        }
+        Ok(())
+    }
+
+    async fn check_continues(
+        &self,
+        holder: MemberId,
+        held: Option<AuditHead>,
+        head: AuditHead,
+    ) -> ApiResult<bool> {
+        let Some(held) = held else { return Ok(true) };
+        let mut continues = self.continues(holder, held, head).await?;
+        if !continues && held.kept_from < head.kept_from {
+            // Files may have been deleted while the holder was away.
+            let others = self.held_heads(self.cx.me).await;
+            continues = match without_deleted(held, self.cx.me, &others) {
+                Some(rest) => self.continues(holder, rest, head).await?,
+                None => true,
+            };
+            // The holder keeps its head until all have answered, so nothing is lost by waiting.
+            if !continues && let Some(failure) = others.into_iter().find_map(|(_, answer)| answer.err()) {
+                return Err(failure);
+            }
+        }
+        if !continues && self.warnings.should_log(Event::AuditLogChanged, self.cx.clock.now()) {
+            error!(
+                code = Event::AuditLogChanged.code(), %holder, record = held.seq,
+                "the audit log does not match the head that another member holds: run 'keyraft audit verify'"
+            );
+        }
+        Ok(continues)
+    }
+
+    async fn continues(&self, holder: MemberId, held: AuditHead, head: AuditHead) -> ApiResult<bool> {
+        let dir = self.dir.clone();
+        let checked = spawn_blocking(move || audit::continues(&dir, holder, held, head)).await.flatten();
+        checked.map_err(|error| self.head_failure(&error))
+    }
+
+    async fn call_holder(&self, holder: MemberId, request: AuditHeadRequest) -> ApiResult<HeldAuditHeads> {
+        if holder == self.cx.me {
+            return self.answer_head_request(self.cx.me, request).await;
+        }
+        self.cx.call_member(holder, calls::audit_head(request), limits::ATTEMPT).await
+    }
+
+    /// What all members hold about the audit log of one.
+    pub async fn audit_heads(&self, of: MemberId) -> Answer {
+        let all = self.held_heads(of).await;
+        let present = |held: HeldAuditHeads| match held.abandoned.is_empty() {
+            true => HeldAuditHeads {
+                latest: held.latest.and_then(|head| without_deleted(head, of, &all)),
+                ..held
+            },
+            false => held,
+        };
+        Answer::AuditHeads(all.iter().cloned().map(|(holder, held)| (holder, held.map(present))).collect())
+    }
+
+    async fn held_heads(&self, of: MemberId) -> Vec<(MemberId, ApiResult<HeldAuditHeads>)> {
+        let holders = self.cx.other_members().into_iter().chain([self.cx.me]);
+        let ask = |holder| async move { (holder, self.call_holder(holder, AuditHeadRequest::Get(of)).await) };
+        join_all(holders.map(ask)).await
+    }
+
+    /// A member can only store its own head.
+    pub async fn answer_head_request(
+        &self,
+        from: MemberId,
+        request: AuditHeadRequest,
+    ) -> ApiResult<HeldAuditHeads> {
+        match request {
+            AuditHeadRequest::Get(of) if of == self.cx.me => {
+                Ok(HeldAuditHeads { latest: self.status.read().head, abandoned: Vec::new() })
+            }
+            AuditHeadRequest::Get(of) => self.with_head_file(move |file| file.get(of)).await,
+            AuditHeadRequest::Store(update) => {
+                self.with_head_file(move |file| file.update(from, update)).await
+            }
+        }
+    }
+
+    async fn with_head_file(
+        &self,
+        work: impl FnOnce(&mut HeadFile) -> Result<HeldAuditHeads, AtomicFileError> + Send + 'static,
+    ) -> ApiResult<HeldAuditHeads> {
+        let locked = timeout(limits::AUDIT_SYNC_MAX, self.held.clone().lock_owned()).await;
+        let mut file = locked.map_err(|_| self.head_failure(&"the disk does not answer"))?;
+        let result = spawn_blocking(move || work(&mut file).map_err(io::Error::other)).await;
+        result.flatten().map_err(|error| self.head_failure(&error))
+    }
+
+    fn head_failure(&self, error: &dyn std::fmt::Display) -> ApiError {
+        let text = format!(
+            "{} cannot compare or store the head of an audit log: {error}",
+            self.cx.named(self.cx.me)
+        );
+        if self.warnings.should_log(Event::AuditHeadNotStored, self.cx.clock.now()) {
+            warn!(code = Event::AuditHeadNotStored.code(), "{text}");
+        }
+        internal(text)
+    }
+
+    /// Runs until `stop`, and then writes the remaining records.
+    pub async fn write_audit_log(self: Arc<Self>, stop: CancellationToken) {
+        let disk = Arc::default();
+        let write = async {
+            let mut is_written = true;
+            loop {
+                tokio::select! {
+                    () = self.wait_for_batch(is_written) => {}
+                    () = stop.cancelled() => break,
+                }
+                is_written = self.write_queue(&disk).await;
+            }
+        };
+        let publish = async {
+            loop {
+                next_tick(limits::AUDIT_HEAD_INTERVAL).await;
+                self.audit_member_list();
+                self.publish_head().await;
+            }
+        };
+        tokio::select! {
+            () = write => {}
+            () = publish => {}
+            () = self.delete_old_files() => {}
+        }
+        self.status.write().is_closed = true;
+        self.record_own(Record::new(super::recording::own_records::MEMBER_STOP));
+        if !self.write_queue(&disk).await {
+            error!(
+                code = Event::AuditRecordsLost.code(),
+                "the member stops with audit records that it could not write"
+            );
+        }
+        if timeout(limits::HEALTH_REPORT_TIMEOUT, self.publish_head()).await.is_err() {
+            debug!("not every member has the last head of the audit log");
+        }
+    }
+}
