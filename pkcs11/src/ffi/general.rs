@@ -1,15 +1,17 @@
-//! General-purpose functions, and the lists of all functions.
+//! General-purpose functions, the lists of all functions, and the interfaces of PKCS#11 v3, through which an
+//! application chooses a list.
 
+use super::functions::*;
 use super::input::BAD;
-use super::interfaces::{INTERFACES, find_interface};
-use super::{functions::*, message_encryption::*};
+use super::message_encryption::*;
 use crate::module::{info, initialization};
+use crate::rv::{Result, Rv};
 use cryptoki_sys::*;
-use std::ffi::c_void;
+use std::ffi::{CStr, c_void};
 
-pub(super) const VERSION_2_40: CK_VERSION = CK_VERSION { major: 2, minor: 40 };
-pub(super) const VERSION_3_0: CK_VERSION = CK_VERSION { major: 3, minor: 0 };
-pub(super) const VERSION_3_2: CK_VERSION = CK_VERSION { major: 3, minor: 2 };
+const VERSION_2_40: CK_VERSION = CK_VERSION { major: 2, minor: 40 };
+const VERSION_3_0: CK_VERSION = CK_VERSION { major: 3, minor: 0 };
+const VERSION_3_2: CK_VERSION = CK_VERSION { major: 3, minor: 2 };
 
 functions! {
     C_Initialize(arguments: Option<InitializeArguments>) => initialization::initialize(arguments);
@@ -27,11 +29,11 @@ functions! {
 /// Defines the function list of each version from the functions that it adds.
 macro_rules! function_lists {
     (2.40: { $($old:ident)* } 3.0: { $($new:ident)* } 3.2: { $($newest:ident)* }) => {
-        pub(super) static LIST_2_40: CK_FUNCTION_LIST =
+        static LIST_2_40: CK_FUNCTION_LIST =
             CK_FUNCTION_LIST { version: VERSION_2_40, $($old: Some($old),)* };
-        pub(super) static LIST_3_0: CK_FUNCTION_LIST_3_0 =
+        static LIST_3_0: CK_FUNCTION_LIST_3_0 =
             CK_FUNCTION_LIST_3_0 { version: VERSION_3_0, $($old: Some($old),)* $($new: Some($new),)* };
-        pub(super) static LIST_3_2: CK_FUNCTION_LIST_3_2 = CK_FUNCTION_LIST_3_2 {
+        static LIST_3_2: CK_FUNCTION_LIST_3_2 = CK_FUNCTION_LIST_3_2 {
             version: VERSION_3_2,
             $($old: Some($old),)*
             $($new: Some($new),)*
@@ -66,4 +68,42 @@ function_lists! {
         C_VerifySignatureFinal C_GetSessionValidationFlags C_AsyncComplete C_AsyncGetID C_AsyncJoin
         C_WrapKeyAuthenticated C_UnwrapKeyAuthenticated
     }
+}
+
+const NAME: &CStr = c"PKCS 11";
+
+/// Constant structures that refer to constant function lists.
+struct Interfaces(pub [CK_INTERFACE; 3]);
+
+// SAFETY: nothing in it is ever written. The pointer types in PKCS#11 are only missing a const.
+unsafe impl Sync for Interfaces {}
+
+/// The latest version first, which a caller receives that does not specify any.
+static INTERFACES: Interfaces = Interfaces([
+    interface((&raw const LIST_3_2).cast_mut().cast()),
+    interface((&raw const LIST_3_0).cast_mut().cast()),
+    interface((&raw const LIST_2_40).cast_mut().cast()),
+]);
+
+/// CKF_INTERFACE_FORK_SAFE would promise that a forked child keeps the sessions of its parent.
+const fn interface(list: *mut c_void) -> CK_INTERFACE {
+    CK_INTERFACE { pInterfaceName: NAME.as_ptr().cast_mut().cast(), pFunctionList: list, flags: 0 }
+}
+
+/// C_GetInterface: an interface by name, version and flags. NULL and 0 match any.
+fn find_interface(
+    name: Option<&CStr>,
+    version: Option<CK_VERSION>,
+    flags: CK_FLAGS,
+) -> Result<*mut CK_INTERFACE> {
+    let matches = |supported: &CK_VERSION| {
+        version
+            .is_none_or(|requested| (requested.major, requested.minor) == (supported.major, supported.minor))
+    };
+    let found = [VERSION_3_2, VERSION_3_0, VERSION_2_40]
+        .iter()
+        .position(matches)
+        .filter(|_| name.is_none_or(|name| name == NAME) && flags == 0)
+        .ok_or(Rv(CKR_FUNCTION_FAILED))?;
+    Ok((&raw const INTERFACES.0[found]).cast_mut())
 }

@@ -8,7 +8,6 @@ mod host; // the caller's stack, its cancellation, and its forks
 #[macro_use]
 mod entry; // turns a table of functions into entry points
 mod input; // reads arguments
-mod interfaces; // the interfaces of PKCS#11 v3
 mod parameters; // reads mechanisms
 mod results; // writes results
 
