@@ -6,8 +6,10 @@
 //! tell a wrong PIN without counting it, so after one miss a client cannot use the cache until an attempt is counted.
 //! Counters are kept for each client, so one client cannot lock the others out.
 
+mod isolated; // logins without a quorum
 mod maintenance; // encrypts hashes again after a rotation, and ends old PINs
-mod pins; // changes PINs
+mod pins;
+mod tickets; // issues and checks tickets // changes PINs
 
 use crate::blocking;
 use crate::context::{Context, consensus_failure, internal, rejection_failure, unexpected};
@@ -16,19 +18,17 @@ use crate::keyring::Keyring;
 use crate::quorum::Quorum;
 use crate::quotas::Quotas;
 use crate::serving::Serving;
-use crate::virtual_slot::pin::{CachedPin, PinKey, PinVerifier};
-use crate::virtual_slot::ticket::TicketError;
-use crate::virtual_slot::{pin, ticket};
-use cryptoki_sys::{CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_USER_NOT_LOGGED_IN};
-use keyraft_core::domain::{IsolatedService, PartitionId, Principal, RequestId, Role};
+use crate::virtual_slot::pin::{self, CachedPin, PinKey, PinVerifier};
+use crate::virtual_slot::ticket;
+use cryptoki_sys::CKR_PIN_INCORRECT;
+use keyraft_core::domain::{PartitionId, Principal, RequestId, Role};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_policy::{Caller, login_role};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, FailureKind, PinMark, PinState, RetryAdvice, SecretBytes, SlotAnswer,
-    SlotCall, SlotReply, SlotRequest, Ticket,
+    ApiError, ApiResult, FailureKind, PinState, RetryAdvice, SecretBytes, SlotAnswer, SlotCall, SlotRequest,
+    Ticket,
 };
-use keyraft_state::{Author, Command, CommandResult, Pin, PinChange, PinId, Rejection, State};
+use keyraft_state::{Author, Command, CommandResult, Pin, PinChange, PinId, Rejection};
 use parking_lot::Mutex;
 use pins::{pin_failure, refused};
 use std::collections::{BTreeMap, BTreeSet};
@@ -158,17 +158,6 @@ fn wrong_pin() -> ApiError {
     ApiError::pkcs11(CKR_PIN_INCORRECT, "the PIN is wrong")
 }
 
-/// The error for an application whose ticket is invalid.
-fn not_logged_in(error: TicketError) -> ApiError {
-    match error {
-        TicketError::NoKey => internal(error),
-        TicketError::Pin(error) => refused(error),
-        // The login must not end, because another member may accept it.
-        TicketError::UnknownPin => ApiError::new(FailureKind::NotInSync, error),
-        _ => ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, error),
-    }
-}
-
 /// Checks PINs and tickets.
 #[derive(derive_new::new)]
 pub(crate) struct Logins {
@@ -226,61 +215,6 @@ impl Logins {
         }
     }
 
-    /// See [`login_role`].
-    fn ticket_role(&self, call: &SlotCall) -> ApiResult<Option<Role>> {
-        self.cx.state.read(|state| {
-            login_role(state, &Caller::of_call(call), call, &|call, ticket| {
-                self.verify_ticket(state, call, ticket)
-            })
-        })
-    }
-
-    /// CKR_USER_NOT_LOGGED_IN if the ticket does not prove a valid PIN.
-    pub fn verify_ticket(&self, state: &State, call: &SlotCall, ticket: &Ticket) -> ApiResult<()> {
-        let checked = self.check_ticket(state, call, ticket, true);
-        if let Err(error @ (TicketError::Forged | TicketError::UnknownPin | TicketError::PinRequired)) =
-            checked
-        {
-            self.quotas.warn_about_client(Event::TicketNotVerified, &call.who, &error);
-        }
-        if matches!(checked, Err(TicketError::OldPin | TicketError::PinRequired))
-            && self.may_be_behind(state, call, ticket)
-        {
-            let text =
-                format!("{} is not up to date, and cannot check this login", self.cx.named(self.cx.me));
-            return Err(ApiError::new(FailureKind::NotInSync, text));
-        }
-        checked.map_err(not_logged_in)
-    }
-
-    fn check_ticket(
-        &self,
-        state: &State,
-        call: &SlotCall,
-        ticket: &Ticket,
-        accepts_old: bool,
-    ) -> Result<(), TicketError> {
-        let (exposed, id) = (state.rotation().exposed, (call.partition(), ticket.role));
-        let Self { proved, keys, cx, .. } = self;
-        let check = |pin| ticket::check(proved, keys, exposed, cx.epoch, (id.0, pin), ticket, &call.who);
-        match check(state.pin(id)) {
-            Err(TicketError::OldPin) if accepts_old => check(state.old_pin(id).ok_or(TicketError::OldPin)?),
-            checked => checked,
-        }
-    }
-
-    /// True if a ticket may have been issued under a PIN or a login method that this member does not know yet.
-    fn may_be_behind(&self, state: &State, call: &SlotCall, ticket: &Ticket) -> bool {
-        // Before its own admission, a new member's state may be as old as the epoch, or empty.
-        let (is_admitted, applied) = (state.member(self.cx.me).is_some(), state.applied());
-        match &ticket.pin {
-            None => !is_admitted || applied < call.seen,
-            Some(proof) => {
-                !is_admitted || (proof.mark.epoch > self.cx.epoch && !self.cx.has_primary_contact())
-            }
-        }
-    }
-
     /// The state of the user's PIN and of the security officer's PIN for this client.
     pub fn pin_states(&self, who: &Principal, partition: PartitionId) -> (PinState, PinState) {
         self.cx.state.read(|state| {
@@ -292,33 +226,6 @@ impl Logins {
             };
             (of(Role::User), of(Role::SecurityOfficer))
         })
-    }
-
-    /// Replaces a ticket by a new one if its PIN is still valid. Applications use this to check whether they
-    /// are still logged in. The member first waits for the read index, because the PIN may have been changed.
-    async fn renew(&self, call: &SlotCall) -> ApiResult<SlotAnswer> {
-        // A member that cannot catch up in time answers from its own state, so that a login survives every
-        // outage.
-        self.quorum.catch_up(limits::RENEWAL_WAIT).await;
-        match (&call.ticket, self.ticket_role(call)?) {
-            (Some(old), Some(role)) => {
-                let partition = call.partition();
-                let ticket = self
-                    .cx
-                    .state
-                    .read(|state| ticket::renew(&self.keys, (partition, state.pin((partition, role))), old));
-                Ok(SlotAnswer::Ticket(ticket.map_err(not_logged_in)?))
-            }
-            _ => Err(ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, "nobody is logged in: log in first")),
-        }
-    }
-
-    /// Creates the ticket for an attempt whose PIN was correct.
-    fn ticket(&self, pin_attempt: &PinAttempt<'_>, valid: &ValidPin, key: &PinKey) -> ApiResult<Ticket> {
-        let PinAttempt { who, id: (partition, role), attempt, .. } = *pin_attempt;
-        let ticket = Ticket { client: attempt.client, who: who.clone(), role, pin: None };
-        let mark = PinMark { epoch: self.cx.epoch, version: valid.version };
-        ticket::with_proof(&self.keys, partition, ticket, mark, &valid.verifier, key).map_err(not_logged_in)
     }
 
     /// The current PIN, and the old one if there is one and the attempt may use it.
@@ -459,117 +366,6 @@ impl Logins {
         let _permit = self.attempts.hashing.acquire().await.map_err(internal)?;
         let result = blocking::spawn_blocking(work).await.map_err(internal)?;
         result.map_err(refused)
-    }
-
-    /// Logs in at the primary, or without a quorum at this member.
-    pub async fn login_with_fallback(
-        &self,
-        call: &SlotCall,
-        at_primary: impl Future<Output = ApiResult<Answer>>,
-    ) -> ApiResult<Answer> {
-        let SlotRequest::Login { role, pin, attempt } = &call.request else {
-            return Err(internal("this request is not a login"));
-        };
-
-        let pin_attempt = self.pin_attempt(call, *role, pin, *attempt);
-
-        // A primary that has lost its quorum would wait for it until the caller has given up.
-        let result = tokio::select! {
-            result = at_primary => result,
-            () = self.quorum.wait_until_quorum_is_lost() => {
-                Err(ApiError::new(FailureKind::NoQuorum, "no quorum of members is reachable"))
-            }
-        };
-        let failure = match result {
-            // Another primary that is only slow or busy will count the attempt itself.
-            Err(failure) if self.is_without_quorum(&failure) => failure,
-            result => {
-                if result.as_ref().is_ok_and(|answer| !self.is_by_old_pin(pin_attempt.id, answer)) {
-                    self.attempts.clear(&(call.who.clone(), pin_attempt.id));
-                }
-                return result;
-            }
-        };
-        let serves = self.cx.state.read(|state| state.options().isolated_service == IsolatedService::Serve);
-        if !serves || self.serving.check_may_answer().is_err() {
-            return Err(failure);
-        }
-        let checked = self.run_in_turn(&pin_attempt, self.verify_pin_isolated(&pin_attempt)).await;
-        let ticket = checked.map_err(|refusal| self.unconfirmed_refusal(call, refusal))?;
-        let index = self.cx.state.read(|state| state.applied());
-        Ok(Answer::Slot(Box::new(SlotReply::new(index, SlotAnswer::Ticket(ticket)))))
-    }
-
-    /// Such a login resets no counter, or its client could guess the new PIN without a limit.
-    fn is_by_old_pin(&self, id: PinId, answer: &Answer) -> bool {
-        let Answer::Slot(reply) = answer else { return false };
-        let SlotAnswer::Ticket(Ticket { pin: Some(proof), .. }) = &reply.answer else { return false };
-        self.cx.state.read(|state| proof.mark.version < state.pin(id).version)
-    }
-
-    /// A member without a quorum may have missed a new PIN. Its refusal is temporary until the caller has had an
-    /// attempt for each member.
-    fn unconfirmed_refusal(&self, call: &SlotCall, refusal: ApiError) -> ApiError {
-        let members = self.cx.state.read(|state| state.members().count());
-        // Behind a single address there may be a load balancer, or members from the group's list.
-        let may_know_others = call.ranked || Caller::of_call(call).application().is_some();
-        match refusal.retry_advice() {
-            RetryAdvice::Fail if may_know_others && (1..=members).contains(&usize::from(call.tries)) => {
-                ApiError { kind: FailureKind::NoQuorum, ..refusal.unconfirmed() }
-            }
-            RetryAdvice::Fail => refusal.unconfirmed(),
-            RetryAdvice::RetrySame | RetryAdvice::RetryElsewhere => refusal,
-        }
-    }
-
-    /// True if an error means that there is no quorum: there is no leader, or this member is the leader and
-    /// hears from no quorum.
-    fn is_without_quorum(&self, failure: &ApiError) -> bool {
-        let leader = self.cx.consensus.current_leadership().leader;
-        match failure.kind {
-            FailureKind::NoQuorum | FailureKind::NotPrimary { .. } => true,
-            FailureKind::Deadline => leader.is_none_or(|leader| leader == self.cx.me),
-            _ => false,
-        }
-    }
-
-    /// Checks a PIN without a quorum. The replicated counter still applies, and this member allows only a
-    /// limited number of further attempts.
-    async fn verify_pin_isolated(&self, pin_attempt: &PinAttempt<'_>) -> ApiResult<Ticket> {
-        let PinAttempt { who, id: id @ (partition, role), accepts_old, pin, attempt, .. } = *pin_attempt;
-        let client = (who.clone(), id);
-        let (current, old) = self.valid_pins(id, accepts_old)?;
-        let id = [attempt.client.nonce, attempt.sequence, current.version.into()].map(u64::to_be_bytes);
-        let tag = self
-            .keyring
-            .envelope_key(self.keys.newest())?
-            .mac(b"keyraft isolated attempt", &[id.as_flattened(), &pin.0]);
-        if self.attempts.isolated_attempts.lock().get(&client).is_some_and(|wrong| wrong.contains(&tag)) {
-            return Err(wrong_pin());
-        }
-        let counted = self.cx.state.read(|state| state.pins_in(partition).tries(who, role));
-        let remaining = limits::PIN_TRIES_MAX.saturating_sub(counted);
-        let budget = remaining.min(limits::PIN_TRIES_ISOLATED_MAX);
-        let tries = self.attempts.count_attempt(&client, budget).ok_or_else(|| {
-            let text = format!(
-                "{} accepts no more login attempts of this client, because no quorum is reachable: log in \
-                 when there is a quorum again",
-                self.cx.me
-            );
-            ApiError::pkcs11(CKR_PIN_LOCKED, text)
-        })?;
-        let key = self.derive_key(&current, pin).await?;
-        let Some((valid, key)) = self.matching_pin((current, old), key, pin).await? else {
-            self.attempts.isolated_attempts.lock().entry(client).or_default().push(tag);
-            tokio::time::sleep(delay(counted.saturating_add(tries))).await;
-            return Err(wrong_pin());
-        };
-        if valid.is_old {
-            self.attempts.isolated.lock().entry(client).and_modify(|tries| *tries = tries.saturating_sub(1));
-        } else {
-            self.attempts.clear(&client);
-        }
-        self.ticket(pin_attempt, &valid, &key)
     }
 }
 
