@@ -1,6 +1,15 @@
 //! `keyraft migrate`: converts a data directory of commit b75852a. The member becomes the only one of a new cluster
 //! epoch, as after `force-quorum`. Objects, envelopes and the token's keys have the same format as then, so only the
 //! state, the store, the identity and the list of the own slot are written anew.
+//!
+//! The last entries of an old log may never have been committed, and the members' logs differ in length. Converted one
+//! by one, they would diverge. So one member is converted, and the others join it again. Among a majority of the
+//! voters, the one with the highest epoch, term and index has every acknowledged change, and [`Summary`] shows these.
+//! The migration is refused while another member runs, because that one may still accept changes.
+//!
+//! `old` is a frozen copy of the formats and of the state machine of that commit, because today's would decide some of
+//! its entries differently. `convert` writes the result in today's format beside the old files, and `staging` puts it
+//! in place so that a crash leaves either the old member or the new one.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

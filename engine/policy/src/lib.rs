@@ -3,7 +3,8 @@
 //! 1. The transport proves a [`Caller`], and [`may_send`] keeps it to its kind of request.
 //! 2. [`admit`] applies the request table at the client's member, and writes the proven name into the request.
 //! 3. A [`Guard`] checks the role in the partition at each member that the request passes.
-//! 4. [`authorize`] makes the [`Permit`] at the member that executes it. A call to a slot reaches no object without one.
+//! 4. [`authorize`] makes the [`Permit`] at the member that executes it. A call to a slot reaches no object without
+//!    one.
 //! 5. The rules of [`key_uses`] compare that permit with the attributes of each key.
 //! 6. On the way back, the guard, [`Admitted::restrict`] and [`ValueRequest`] take out what the caller may not see.
 //!
@@ -11,6 +12,22 @@
 //! as a table. It trusts the transport for who calls, and other members for the names in the calls that they pass on: a
 //! hostile member has all keys anyway. It does not assume that its state is current. A member may be behind, so
 //! refusals are confirmed at the read index, and the state machine checks the role of each change again.
+//!
+//! # Partitions
+//!
+//! The replicated state says which partition an object is in. Envelopes and tokens do not record the partition, and all
+//! partitions share one SMK.
+//!
+//! - Every member holds every key, so a separate SMK for each partition would stop no attacker. Separate SMKs would
+//!   multiply the work of joins and rotations, and moving a key to another partition would need a token operation.
+//! - A caller must not learn that a handle exists in another partition. So the guard does not refuse such a handle. The
+//!   lookup simply does not find the object, and the caller gets the same error code and text, at the same step of the
+//!   checks, as for an unused handle. The guard also checks the answer, in case a handler has looked outside the
+//!   partition.
+//! - The name of a session object includes its partition, and the object's encryption authenticates that name.
+//! - Handles and log indexes are counted for the whole group, so a client can tell from them how busy other partitions
+//!   are.
+//! - A member without a quorum may have missed a grant, so when it refuses a client, it marks the refusal as temporary.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

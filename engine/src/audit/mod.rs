@@ -1,8 +1,48 @@
-//! The audit log: a chain of records on this member's disk, each with the hash of the one before it. The other
-//! members hold the head of the chain, so that a chain that was shortened or computed again is detected.
+//! The audit log: a chain of records on this member's disk, which says who did what.
+//!
+//! Uses of keys need no quorum, and there are thousands per second. So audit records cannot be entries of the Raft log.
+//! Each member writes its own chain of records, in which every record contains the hash of the one before. The *head*
+//! of a chain identifies its latest record. The records are JSON lines, which `jq` and `sha256sum` can check without
+//! keyraft.
+//!
+//! `recording` decides what a request leaves in the log, and puts its records into a queue. `task` writes the queue in
+//! batches, and exchanges heads with the other members. `chain` has the files, and verifies them.
 //!
 //! Invariants: a head is only published after its record was synced. Synced bytes are never changed. A file is only
 //! deleted after all other members hold a head that allows it.
+//!
+//! # Reasons
+//!
+//! **The other members store the head, instead of a MAC protecting the records.** A MAC would not show that records
+//! were removed from the end. The MAC's key would have to be kept for as long as the records, although all keys of a
+//! group are rotated, and every auditor would need that key. The other members store the head outside of the replicated
+//! state. So this works without a quorum, and the use of a key causes no entries in the Raft log.
+//!
+//! **A new head must continue the old one.** Otherwise an attacker could rewrite a member's records, and restart the
+//! member so that it announces the head of the forged chain. After its start, a member checks that its files lead from
+//! the head that another member has stored to its current head. If they do not, the other member keeps the old head for
+//! ever. The other member trusts the result of this check, because it would have to receive every record to repeat the
+//! check.
+//!
+//! **A change has two records, one before and one after it.** A single record after the change would be missing after a
+//! crash, and `audit_full = stop` could not refuse the change in time. The two records cost two syncs, which concurrent
+//! requests share. The use of a key does not wait until its record is synced, because that would limit a caller to the
+//! rate of the disk. The Raft log cannot replace the second record, because that log is purged, and does not contain
+//! the outcome of refused requests. The first record of a creation is synced while the key is generated, and that sync
+//! ends before the key is proposed or the request is forwarded. With `audit_full = stop`, the request waits for it
+//! before it does anything else.
+//!
+//! **One chain, with a second link for each partition.** A chain for each partition would need a sync and a head for
+//! each, and collectors could no longer continue after one number. So each record also has the hash of its partition's
+//! previous record, and each file begins with the last hashes of all partitions. The lines of a quiet partition can
+//! then outlast their files, and still be verified.
+//!
+//! **Members note the keys that sign.** The history of the settings cannot show that all signatures of a key were
+//! recorded: the key may have older copies, and an isolated member may have missed a setting. So the member that
+//! answers writes one record for each key and day, which says whether it records the key's signatures.
+//!
+//! **No logging library.** Rolling appenders neither sync, nor report which records are on disk, nor take back a failed
+//! write. The invariants above need all three.
 
 mod chain; // the files, and how they are written, read and verified
 mod recording; // records requests

@@ -1,8 +1,23 @@
-//! Which process runs each member, and at which address. The member list has addresses too, but it can only be
-//! changed with a quorum, and cannot tell a member from a copy of it.
+//! Which process runs each member, and at which address. The member list has addresses too, but it can only be changed
+//! with a quorum, which members that have all moved could never reach. And it cannot tell a member from a copy of its
+//! machine, which has the same keys and would vote a second time.
 //!
-//! Invariants: a member executes the requests of one process of each other member. A process counts as a copy only
-//! if another process of its member has answered while it was running, and then it stays one.
+//! Every member process has a random id. It sends this id and its address in each request to another member. When a
+//! member gets a request from a process that it does not know yet, it has to find out whether the sending member has
+//! restarted, has moved, or was duplicated. So before the receiver executes the request, it calls the address at which
+//! it last knew the sending member:
+//!
+//! - If the sender itself answers there, its member has only restarted.
+//! - If a different process answers there, the sender is a copy of a running member. The receiver refuses that process
+//!   from then on.
+//! - If nothing listens there, or nothing answers for 3 s, the sender has moved. The receiver calls it at its new
+//!   address from then on.
+//!
+//! A process introduces itself to every member after its start, and while it has no primary. The answers contain the
+//! addresses of the other members. Once there is a primary, each member writes its address to the member list.
+//!
+//! Invariants: a member executes the requests of one process of each other member. A process counts as a copy only if
+//! another process of its member has answered while it was running, and then it stays one.
 
 mod directory; // where members are called
 mod introductions; // introduces this process to the other members

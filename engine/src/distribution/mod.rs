@@ -1,4 +1,18 @@
-//! Which member serves which process of an application.
+//! Which member executes the use of a key, if the group's service mode decides that and not the application.
+//!
+//! By default, each process selects members by itself, and nothing here runs. In the mode `active-passive`, a member
+//! relays a use to the member that serves. In the mode `distributed`, it selects a member by one round of the failover
+//! that applications use, with the connections between members in place of sockets. So health checks and load balancing
+//! exist once. A KMIP client cannot select members, so its member does that in its place. A relayed call is not
+//! distributed again.
+//!
+//! If the selected member fails, the relaying member reports that to the application, and does not try the next one.
+//! The application must count the failed members itself: if the call also crashed the relaying member, that member's
+//! count would be lost.
+//!
+//! With distribution by source, a table keeps each source at its member. The members copy their entries to each other
+//! with their heartbeats, and not through the log. A use must not need a quorum, and a lost entry only means that a
+//! source gets another member.
 
 mod relay; // one attempt of a relayed call
 mod service_mode; // sends uses of keys where the service mode wants them

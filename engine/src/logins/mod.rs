@@ -1,10 +1,55 @@
-//! Logins. Every attempt is counted in the log before the PIN is checked, unless the PIN is the last correct
-//! one. A member without a quorum checks a limited number of PINs by itself, so that applications at an
-//! isolated site can continue.
+//! Logins and PINs. The PINs belong to the group, so a login holds at every member, and wrong attempts are counted for
+//! all of them together.
+//!
+//! # Counting attempts
+//!
+//! Every attempt is counted in the log before the PIN is checked, unless the PIN is the last correct one. A member
+//! without a quorum checks a limited number of PINs by itself, so that applications at an isolated site can continue.
 //!
 //! Counting first means that neither a crash nor a new primary gives a guess for free. The speed of the cache would
 //! tell a wrong PIN without counting it, so after one miss a client cannot use the cache until an attempt is counted.
 //! Counters are kept for each client, so one client cannot lock the others out.
+//!
+//! # Tickets
+//!
+//! A *ticket* is the proof of a login that a client sends with its calls. A removed member must not be able to forge a
+//! login, so nothing that it stores may be sufficient to create a ticket. An application that was idle during several
+//! rotations must stay logged in, because nginx and Apache never log in again. A ticket that is only a MAC cannot meet
+//! both requirements, because an idle application's ticket and a removed member's forgery would use the same old key.
+//!
+//! | alternative | why not |
+//! | --- | --- |
+//! | accept old keys for some time | forgeries work for that time, and idle applications lose their login afterwards |
+//! | the module keeps the PIN and logs in again | the PIN stays in every process, and all of them need the primary after each rotation |
+//! | a table of logins in the log | a log entry for each process, no login without a quorum, and no way to know when one has ended |
+//!
+//! Tickets use the construction of SCRAM (RFC 5802, section 3). With `K = argon2id(PIN, salt)`, members store `S =
+//! SHA-256(K)`. A ticket contains `K xor HMAC(S, client, role, epoch, PIN version)`. To check a ticket, a member
+//! computes the same HMAC, which is the *mask*, and recovers `K`. It then compares `SHA-256(K)` with `S`. Creating a
+//! ticket needs `K`, which is not stored anywhere.
+//!
+//! `S` and the salt are encrypted with the envelope key. Mixing the envelope key into the hash would give the same
+//! protection, but the envelope key could then not be rotated without knowing the PIN.
+//!
+//! A member that has missed a change of the PIN does not know `S`. For this case only, a ticket also has a MAC with the
+//! ticket key, which is derived from the envelope key and changes with each generation. A member accepts only its
+//! latest ticket key, and never a ticket key that a removed member knows.
+//!
+//! In every partition except `default`, the mask, the MAC and the encryption of `S` also cover the partition's number.
+//!
+//! `pin set --keep-old` keeps the previous `S`. The primary counts down the old PIN's remaining time in the log, using
+//! a monotonic clock. If the end were stored as a date, one wrong clock would end all logins with the old PIN. A login
+//! with the old PIN does not reset the count of wrong attempts. Otherwise someone who knows the old PIN could guess the
+//! new PIN without a limit.
+//!
+//! # Consequences
+//!
+//! - Logins never delay the retirement of a generation, and a rotation causes no logins.
+//! - Checking a ticket takes one short AES-GCM decryption, one HMAC and one hash. A member therefore keeps up to 1,024
+//!   checked tickets in its memory, each with the encrypted `S` that it matched. It checks a ticket again when that
+//!   changes.
+//! - As in SCRAM, `S` together with a captured ticket reveals `K`. A member that was compromised while it ran has seen
+//!   the PIN anyway. After a change of the PIN, neither `K` nor the old PIN is of any use.
 
 mod isolated; // logins without a quorum
 mod maintenance; // encrypts hashes again after a rotation, and ends old PINs

@@ -1,6 +1,50 @@
-//! Requests to the virtual slot, which applications make through the PKCS#11 module. Changes of the group's
-//! objects run at the primary. Everything else is executed here, or by another in-sync member if this one
-//! cannot.
+//! The group's slot as the members implement it: the calls with which the PKCS#11 module, the KMIP port, the library
+//! and the commands create, find, use, change and delete objects.
+//!
+//! # Three kinds of call
+//!
+//! - A *use* of a key involves neither the log nor another member. The member that was asked checks the permit and the
+//!   key's attributes, and calls its token. It checks again afterwards, so that no result follows the answer to a
+//!   deletion. If nothing has to be waited for, all this runs on the connection's own thread.
+//! - A *read* is answered from the state, the index and the envelopes. What is not found is searched again at the read
+//!   index, because this member may not have applied an acknowledged creation yet.
+//! - A *change* runs at the primary, and is answered when the members in sync have followed. It carries a request id,
+//!   and the state records its result. So a client may repeat it at any member, also after the primary has changed.
+//!
+//! A member that cannot execute a call passes it on: `forwarding` says to whom.
+//!
+//! # The life of a key
+//!
+//! 1. The primary's token generates the key as a session object, wraps it, unwraps it once as a test, and destroys
+//!    both. The primary commits the envelope. The object now exists in the state, but nobody can see it.
+//! 2. The reconciler of each member imports it, on the primary too. So every token gets its keys from the log, and a
+//!    creation that fails leaves nothing behind.
+//! 3. When all members in sync have reported the import, the primary commits `Finalize`, which makes the object
+//!    visible, and answers.
+//! 4. A change of attributes proposes the next version of the envelope. The entry takes effect only if no other change
+//!    of the object was committed first. Otherwise the primary reads the object again.
+//! 5. A deletion makes the object invisible at once, and is answered when the tokens have destroyed it. Ids are never
+//!    reused, so a member that was away cannot bring an object back.
+//!
+//! A session object takes only the first step, without the log: it is encrypted and returned to the module.
+//!
+//! # What the primary decides
+//!
+//! Attributes are encrypted in the log, so the state machine cannot see labels. Whatever depends on them is decided at
+//! the primary: that a name is unused, that no key takes the name of a protected one, and which object is the value of
+//! a name. `names` and `values` say how such a decision stays valid until its entry is applied.
+//!
+//! # The parts
+//!
+//! [`Objects`] hands each call to one of its parts. Each part uses only those in the rows below its own.
+//!
+//! | part | job |
+//! | --- | --- |
+//! | [`Values`], [`Streams`] | values by name; operations that are too long for one call |
+//! | [`Creation`], [`Reads`] | has the token make objects, and replicates them; searches and reads |
+//! | [`Planner`], [`Names`], [`Operations`], [`Identities`] | checks templates; checks labels and ids; uses keys; compares keys |
+//! | [`Lookup`] | finds the object of a handle |
+//! | [`Permits`], [`SessionObjects`] | asks the policy; opens and seals session objects |
 
 mod call; // what follows from a request alone (pure)
 mod changes; // creates, changes and deletes the group's objects, at the primary

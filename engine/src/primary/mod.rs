@@ -1,5 +1,73 @@
-//! What the primary does for the group, and how the members select it. The tasks run on every member. Most of them act
-//! only while it is the leader.
+//! What the primary does for the group. The primary is Raft's leader. The tasks here run on every member, and most of
+//! them act only while it leads. They decide from the replicated state and from the members' latest reports, so a new
+//! primary finishes what its predecessor began, without a handover.
+//!
+//! # The in-sync set
+//!
+//! Raft needs a majority of the logs, but a key is usable only at a member whose token has it. So the state has a
+//! second set of members, those *in sync*, and a creation or deletion takes two entries. The first one announces it.
+//! When every member in sync has reported that its token has followed, the primary commits `Finalize`, and answers. A
+//! member that is silent, or whose token fails or takes too long, is taken out of the set by a log entry, so that it
+//! delays changes only once. The last member stays in the set.
+//!
+//! A member returns with two entries. After the first, changes wait for it too. The primary commits the second when the
+//! member has imported everything up to the first, and from then on the member serves. With a single entry, it could
+//! miss the keys that are created in between.
+//!
+//! **A create takes two rounds of Raft.** If the application got its answer after the first round, a new primary could
+//! still abort the creation, and a member that loses its quorum could not use the key. Importing the key everywhere
+//! before the first round would avoid that. But the import would need its own round of messages, and the answer would
+//! not show that every in-sync member has the key on disk.
+//!
+//! # Concurrent changes
+//!
+//! Each step of a creation wakes threads and syncs a disk. This overhead costs more processor time than the step's own
+//! work, unless concurrent creates share it.
+//!
+//! - **Group commit.** A proposal waits up to 2 ms for the commit of the previous proposals, and up to 1 ms for keys
+//!   that are being generated. All waiting proposals then share their syncs and Raft requests. So the second entry of
+//!   one create (`Finalize`) is sent together with the first entry of the next (`CreateObjects`). A single caller never
+//!   waits. The wait ends when the last proposer has its result. A write of a value has no second entry, so its commit
+//!   already ends the wait.
+//! - **Fewer messages.** After a creation, the leader delays its notice of the commit by 1 ms, so that the notice can
+//!   be sent with the next entries. A member sends its report of an import at once only if the primary may be waiting
+//!   for that report.
+//! - **Changes go directly to the primary.** A client that makes many changes finds out which member is the primary. So
+//!   does one that makes many linearizable reads of values, because every other member has to ask the primary for the
+//!   read index.
+//! - **Idle members** run without openraft's timer: a follower cannot become a candidate during its leader's lease, and
+//!   the leader triggers its own heartbeats. Periodic tasks share their ticks.
+//!
+//! Under load, a change takes up to 3 ms longer than its steps need, and all changes together take much less. A
+//! follower learns of a finished creation up to 2 ms later, and a call that needs the new key there waits until then. A
+//! command is encoded more than once: for the log, and for each follower.
+//!
+//! Raft's core and the state machine run on the member's multi-threaded runtime. With a single thread
+//! (`TOKIO_WORKER_THREADS=1`) concurrent creates are about a tenth faster, but every long request would delay
+//! heartbeats.
+//!
+//! # Leases and final revocations
+//!
+//! If the option `isolated_service` is `fence`, a member may use its keys only while it holds a lease from the primary.
+//! The rules in `lease` ensure that no member uses a key after its deletion has finished:
+//!
+//! - The primary grants leases only to the members that changes wait for. A deletion finishes only when all of these
+//!   members have destroyed the key.
+//! - Any other member may still hold an earlier lease. So the deletion also waits until the last lease of that member
+//!   has expired. The primary adds a tenth to the lease's duration, because clocks run at different rates.
+//! - The revocation of a role, the removal of a client and a change of a PIN wait in the same way. They are
+//!   acknowledged when every member has either applied the change or lost its lease.
+//! - A new primary assumes that its predecessor granted leases up to the moment of the election.
+//! - After a restart, a member requests a lease only when a leader has confirmed its log index.
+//! - When an operator sets the option to `fence`, each member confirms the option once it has stored the option in a
+//!   checkpoint. A member that has not confirmed might use keys without a lease, so every deletion waits until that
+//!   member has destroyed the key.
+//!
+//! In both modes, the state records which members may lack a revocation (`engine/state/src/members/finality.rs`). The
+//! primary asks each of them to apply the log and to sync its committed index, because a member that restarts alone
+//! applies only what it knows to be committed. A log entry then records who has done so, or has lost its lease. Before
+//! a removal, the primary takes the member out of the in-sync set in the same way, since a removed member gets no more
+//! entries.
 
 mod evict; // removes members whose data was rolled back
 mod fencing; // grants leases, and waits until they expire

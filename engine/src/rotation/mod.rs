@@ -1,5 +1,39 @@
-//! Replaces the SMK and the envelope key (docs/reference/rotation.md). Every step follows from the replicated state,
-//! so a member or a new primary continues after a crash without knowing what was in progress.
+//! Replaces the storage master key (SMK) and the envelope key with a new *generation*. A removed member knows the
+//! current SMK and may obtain the log. A member that is away must catch up without an operator, and applications must
+//! not notice anything. docs/reference/rotation.md has the operator's view.
+//!
+//! # Steps
+//!
+//! 1. The primary generates the next generation, and commits it (`install`).
+//! 2. Every member imports its copy, and confirms that (`local_keys`).
+//! 3. Once the members that serve can read the new generation, the primary rewraps the objects (`rewrap`).
+//! 4. The primary retires a generation that nothing needs, and the members destroy it.
+//!
+//! Every step follows from the replicated state, so a member or a new primary continues after a crash without knowing
+//! what was in progress.
+//!
+//! # Why the log carries the generation
+//!
+//! The log entry that installs a generation contains one copy of the generation for each member, encrypted to the RSA
+//! keys in that member's token. Wrapping the new SMK with the old one would give the new SMK to the removed member. If
+//! the primary sent the new SMK over its connections instead, the SMK would be lost when the primary fails, and keyraft
+//! would need a second protocol for absent members.
+//!
+//! Anybody can encrypt to a public key, so each copy is authenticated with a MAC. The MAC's key comes from the earlier
+//! generation that the receiving member has confirmed to have. Members register their public keys with such a MAC too.
+//!
+//! An envelope is identified by its object, version and generation. Rewrapping changes only the generation. The
+//! reconciler and changes of attributes compare only versions, so a rotation affects neither of them.
+//!
+//! # Costs
+//!
+//! - The entry that installs a generation takes about 850 bytes per member.
+//! - A member that was absent during a rotation can still authenticate with the last generation that it has, together
+//!   with its listed TLS key.
+//! - A key is briefly an extractable, sensitive session object while it is rewrapped, as it is when it is created.
+//! - Members detect a request id that is reused for a different request by a MAC of the request's parameters. These
+//!   MACs cannot be compared across a rotation. A request id that is reused after a rotation therefore returns the
+//!   first request's result instead of an error.
 
 mod install; // the primary installs and delivers a generation
 mod local_keys; // every member imports, confirms and destroys generations

@@ -1,5 +1,19 @@
-//! The scrub: reads every envelope from the disk, compares the token's copies with it, and repairs what is damaged. One task
-//! does all the work, slowly once a day, or at full speed for `check --deep`.
+//! The scrub finds damage before a key is needed. A member reads most envelopes only when it imports them, and the
+//! reconciler compares only versions. So without it, a damaged file or a key that was replaced in the token would show
+//! at the next start or use, when the good copies may be gone too.
+//!
+//! One task does all the work, slowly once a day, or at full speed for `check --deep`. It verifies the store's files,
+//! and for each object it opens the envelope, and has the token compare its copies with the envelope's key by using
+//! both. Its position and its findings are kept in a file. If that is lost, some work is repeated.
+//!
+//! A damaged envelope is fetched from another member. That it is authentic is not enough: a member with another history
+//! has other envelopes under the same names, and importing one could destroy the last copy of this member's key. So the
+//! scrub accepts only what it can show to be the original. Afterwards the damaged file is rewritten, because a start
+//! would refuse it. The token is not touched for an envelope that stays damaged, and a wrong copy is destroyed only
+//! after the right one was imported.
+//!
+//! What cannot be repaired stays a finding, with advice, and is tried again. docs/reference/scrub.md has the operator's
+//! view.
 
 mod advice; // what helps if a repair is impossible (pure)
 mod envelopes; // verifies envelopes and their files, and fetches good copies

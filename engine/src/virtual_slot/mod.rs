@@ -1,4 +1,18 @@
-//! The objects of the group as applications see them. Pure. [`keyraft_policy`] decides who may use them.
+//! The objects of the group as applications see them. Everything here is pure, and [`keyraft_policy`] decides who may
+//! use it.
+//!
+//! Tokens differ in their defaults, in the attributes that they store, and in the errors that they return. If
+//! applications saw a token's own objects, the result of a call would depend on the member that got it. So an object is
+//! a *record* of attributes, which [`template`] makes from the application's template by the rules of PKCS#11, and
+//! which travels in the envelope. A token holds only the key, with the usages and the protection of its record.
+//!
+//! Searches and reads never reach a token. [`index`] answers a search from hashes of the attributes, and [`visible`]
+//! takes out of a record what must not be read. [`inputs`] checks lengths before a token sees them, and [`mechanisms`]
+//! lists what the slot offers.
+//!
+//! Two things that a token would keep for an application must survive the loss of any member, and are too frequent for
+//! the log: its login and its session objects. The application keeps both, in forms that every member can check: a
+//! [`ticket`], and a [`sealed`] object.
 
 pub mod adoption; // the attributes of adopted keys
 mod attribute_rules; // the attributes of each object class

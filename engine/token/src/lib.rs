@@ -2,6 +2,12 @@
 //! it treats both in the same way. Calls to a token run on separate threads. Its content is known from memory: it is
 //! searched once, when the token is opened.
 //!
+//! The engine sees one handle, [`Token`]. Its calls wait for a thread and a session in `workers`, where a watchdog
+//! notices one that hangs. `objects`, `operations` and `wrapping_keys` do the work, with standard templates, and
+//! `device` turns those into what the token accepts. `probe` finds that out by trying when the token is opened, because
+//! the flags that tokens advertise are unreliable. A broken token can return any code, so an error counts as a refusal
+//! only if the health check in `checks` still passes.
+//!
 //! # Why keys are safe here
 //!
 //! A sensitive key is created as a temporary session object, wrapped inside the token, and destroyed. From then on, it

@@ -1,6 +1,23 @@
 //! Virtual addresses on Linux. The kernel ends an address by itself: a packet filter drops everything that is sent from
 //! it when its lease ends, and its lifetime removes it from the interface a little later. An address is only on an
-//! interface while its filter exists. docs/internals/decisions/0014-virtual-addresses.md has the reasons.
+//! interface while its filter exists. engine/src/addresses/mod.rs explains the leases.
+//!
+//! The lifetime that Linux can give an address is too coarse for a lease: it counts whole seconds, and ends late. The
+//! timeout of an element in an nftables set ends on time. The output hooks of `ip`, `ip6` and `arp` cover TCP, ARP and
+//! neighbour discovery. Gratuitous ARP from a packet socket bypasses these hooks, so filtering it needs the egress hook
+//! of `netdev`.
+//!
+//! An nftables rule in each of these hooks drops what is sent from the address, unless the address is in a set whose
+//! element times out. The address also has a lifetime of 2 s, after which the kernel removes it from the interface.
+//!
+//! The timeout of an element counts from the system call that adds the element. If a process were stopped just before
+//! that call, its lease would be extended by the time for which it was stopped. To prevent this, there are two sets.
+//! The member adds the address to the unused set *before* it requests a lease. When the lease is granted, the member
+//! switches the rule to that set. If the switch comes late, the element has already expired. A rule that compares the
+//! time of day would be simpler, but the wall clock can be set back.
+//!
+//! The netlink crates are young, and are pinned exactly. They send a timeout in the wrong byte order, and misname one
+//! attribute. `filter` corrects both, and `tests/tests/group/network/addresses.rs` tests the rules in the kernel.
 
 mod announcer; // gratuitous ARP and unsolicited neighbour advertisements
 mod filter; // the nftables rules

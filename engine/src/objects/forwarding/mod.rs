@@ -1,4 +1,30 @@
-//! Decides which other members get a call that this one cannot execute.
+//! Calls that this member cannot execute. Either the member is at fault, or its token is of another kind than the call
+//! needs.
+//!
+//! # Forwarding
+//!
+//! A member that is out of sync, lacks its lease or has a failing token *forwards* a call to the other members in turn.
+//! A member that does not serve refuses a caller's first attempt instead, because the caller then selects another
+//! member, and spares all its further calls the detour. Some return values can mean a defective token as well as wrong
+//! data. Such an error stands only if a second token agrees, or if none can be asked.
+//!
+//! # Delegation
+//!
+//! The slot offers whatever one member can do, and applications do not consider abilities when they select a member. So
+//! a member *delegates* a call for which its token lacks the key, the mechanism or a parameter. Each member tests which
+//! parameters its token accepts, and announces the results in its list of mechanisms. Transferring the leadership to an
+//! able member instead would let applications cause elections. A delegated call is not passed on again, and costs one
+//! more round trip every time.
+//!
+//! If the primary delegates the creation of a key, the other member returns the key as a session object. That member
+//! keeps nothing, so the call can safely be repeated.
+//!
+//! A token in FIPS mode must not get keys or mechanisms that are not approved, even if its member is the primary. The
+//! token layer refuses them whatever the state says, and the call is delegated. The log entry of a key says whether
+//! FIPS approves the key. From that, the state machine derives which members are excluded from the key. So when a
+//! member joins or changes its mode, one log entry is enough, and none is needed for each key. And because the verdict
+//! is in the log, members with different editions of the table of approved algorithms still reach the same state. The
+//! price is that the type of a key that is not approved is readable in the log.
 
 mod delegates; // which members get a refused call (pure)
 mod delegation; // calls that need another member's token

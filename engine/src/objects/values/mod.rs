@@ -1,5 +1,38 @@
-//! Values: the private data objects of a partition, by their labels. Each member derives an index of their names and a
-//! history of their changes from the entries that it applies.
+//! Values: the private data objects of a partition, by their labels.
+//!
+//! A value is a private data object, so access, quotas, backups, rotation and the audit log need no second mechanism.
+//! But labels are encrypted in the log, and the state machine cannot look up a name. So each member derives an index of
+//! the names and a history of the changes from the entries that it applies (`feed`). Any member answers a get or a list
+//! from its index, after a read barrier unless the caller asks for a local read.
+//!
+//! **The primary decides, and the state machine checks that the decision still holds.** The entry of a put or a delete
+//! names the log index at which the primary looked the name up, and a *bucket*: 12 bits of a keyed hash of the name.
+//! The state has the last write of each bucket, and for each partition the last change of a data object by any other
+//! command. If either is later than the lookup, the entry is rejected, and the primary decides again. That holds across
+//! a change of the primary and a cancelled request, without a barrier entry. A lock for each bucket only avoids such
+//! rejections. The alternative, a keyed hash of every name in the state, would have to be computed for existing
+//! objects, and again in every rotation.
+//!
+//! **A write is one entry.** No token imports a data object, so its entry also finalizes it. A failed condition is an
+//! entry too. Otherwise a delayed attempt of the same request could succeed after its caller was told that it had
+//! failed.
+//!
+//! **A revision is a log index plus an offset.** A new group takes its offset from its random id. Two restores of one
+//! backup have the same epoch and the same indexes, and know nothing of each other. So each restore sets the offset by
+//! the clock, and gives all values the first revision of the new range. Revisions stay plain numbers that JSON can
+//! hold.
+//!
+//! **The history is in memory.** In the state, it would keep old contents in checkpoints and backups, and a rotation
+//! would have to rewrap it. Each member records the envelopes of the entries that it applies, and asks the others for
+//! what it lacks. The state only has the last entry that may have removed a name from a partition. With that and the
+//! revisions of the current values, a member without any history can tell that a watch has missed nothing.
+//!
+//! **A watch is a series of calls.** Members keep nothing between them, so a watch uses the failover, the access checks
+//! and the audit log of any other call. Its position is a revision and a name, because one entry can change more values
+//! than fit into an answer.
+//!
+//! **Concurrent reads share a read index,** but only one that was requested after they arrived. Their audit records are
+//! deferred unless `audit_full` is `stop`, because a disk sync would take longer than the read.
 
 mod feed; // keeps the index and the history up to date
 mod history; // the recent changes (pure)
