@@ -5,7 +5,6 @@ use cryptoki_sys::{CKA_JAVA_MIDP_SECURITY_DOMAIN, CKR_ATTRIBUTE_VALUE_INVALID};
 use keyraft_client::domain::{AttributeRecord, AttributeType as A, AttributeValue, Attributes};
 use zeroize::Zeroizing;
 
-/// The type of an attribute's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValueType {
     /// CK_BBOOL
@@ -127,7 +126,6 @@ pub(crate) fn matches(record: &AttributeRecord, template: &Attributes) -> bool {
     template.iter().all(|(attribute, value)| read(record, *attribute).as_ref() == Ok(value))
 }
 
-/// A boolean attribute of a template.
 pub(crate) fn flag(template: &Attributes, attribute: A) -> Option<bool> {
     match template.get(&attribute) {
         Some(AttributeValue::Bool(flag)) => Some(*flag),

@@ -15,7 +15,6 @@ use keyraft_client::session::{CallResult, UnexpectedAnswer};
 use keyraft_client::{Sockets, run_blocking};
 use std::time::Duration;
 
-/// The members of a group.
 pub(crate) struct BlockingGroupClient(pub GroupClient<Sockets>);
 
 impl BlockingGroupClient {

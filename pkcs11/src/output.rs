@@ -2,7 +2,6 @@
 
 use zeroize::Zeroizing;
 
-/// The output buffer of a caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutputBuffer {
     /// NULL: return only the length.
@@ -22,14 +21,12 @@ impl OutputBuffer {
     }
 }
 
-/// The output for a caller.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Output {
     /// The required length of the buffer. The operation continues.
     Length(usize),
     /// The same, with CKR_BUFFER_TOO_SMALL.
     TooSmall(usize),
-    /// The output.
     Bytes(Zeroizing<Vec<u8>>),
 }
 

@@ -22,11 +22,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-/// An open session.
 pub(crate) struct Session {
     /// CK_SESSION_HANDLE
     pub handle: u64,
-    /// Its slot.
     pub slot: Arc<Slot>,
     /// Opened with CKF_RW_SESSION.
     pub read_write: bool,
@@ -47,7 +45,6 @@ struct ActiveOperations {
     multipart_messages: Vec<MultipartMessage>,
 }
 
-/// An active search.
 pub(crate) struct Search {
     /// Handles that were found and not returned yet.
     pub found: VecDeque<u64>,
@@ -96,7 +93,6 @@ impl Session {
         self.closed.store(true, Ordering::SeqCst);
     }
 
-    /// True if the session is closed.
     pub fn is_closed(&self) -> bool {
         self.closed.load(Ordering::SeqCst)
     }
@@ -132,7 +128,6 @@ impl Session {
         if is_free { Ok(()) } else { Err(Rv(CKR_OPERATION_ACTIVE)) }
     }
 
-    /// Cancels the operation of this category.
     pub fn cancel(&self, category: OperationCategory) {
         let mut operations = self.operations.lock();
         match category {
@@ -181,7 +176,6 @@ impl Session {
         self.operations.lock().hash = Some(HashOperation::Digest(hasher));
     }
 
-    /// Removes the active digest.
     pub fn take_digest(&self) -> Result<Hasher> {
         let mut operations = self.operations.lock();
         match operations.hash.take() {
@@ -193,7 +187,6 @@ impl Session {
         }
     }
 
-    /// Cancels the digest, if there is one.
     pub fn cancel_digest(&self) {
         drop(self.take_digest());
     }
@@ -218,14 +211,12 @@ impl Session {
         Ok(())
     }
 
-    /// The message-based operation of a kind.
     pub fn message_operation(&self, kind: OperationKind) -> Result<Arc<KeyedOperation>> {
         let operations = self.operations.lock();
         let found = operations.message_operations.iter().find(|operation| operation.kind == kind).cloned();
         found.ok_or(Rv(CKR_OPERATION_NOT_INITIALIZED))
     }
 
-    /// Ends the message-based operation of a kind.
     pub fn end_message_operation(&self, kind: OperationKind) -> Result<()> {
         self.message_operation(kind)?;
         let mut operations = self.operations.lock();
@@ -273,12 +264,10 @@ impl Session {
         if found { Ok(()) } else { Err(Rv(CKR_OPERATION_NOT_INITIALIZED)) }
     }
 
-    /// Starts a search.
     pub fn begin_search(&self, search: Search) {
         self.operations.lock().search = Some(search);
     }
 
-    /// True if a search is active.
     pub fn is_searching(&self) -> bool {
         self.operations.lock().search.is_some()
     }
@@ -295,7 +284,6 @@ impl Session {
         self.slot.read_ahead(id, next)
     }
 
-    /// Removes the active search.
     pub fn take_search(&self) -> Result<Search> {
         self.operations.lock().search.take().ok_or(Rv(CKR_OPERATION_NOT_INITIALIZED))
     }

@@ -33,7 +33,6 @@ pub fn prepare(data: &Path) -> Result<(), StorageError> {
     create().map_err(StorageError::io(data, "prepare snapshots/"))
 }
 
-/// Encodes the file.
 pub fn encode(checkpoint: &Checkpoint) -> io::Result<Vec<u8>> {
     let body = codec::encode(checkpoint).map_err(io::Error::other)?;
     if body.len() > SNAPSHOT_STATE_MAX_BYTES {
@@ -63,7 +62,6 @@ pub fn length(data: &Path) -> u64 {
     std::fs::metadata(snapshots_dir(data).join("checkpoint")).map_or(0, |file| file.len())
 }
 
-/// The last checkpoint, if there is one.
 pub fn load(data: &Path) -> Result<Option<Checkpoint>, StorageError> {
     let bytes = match bounded_read::file(snapshots_dir(data).join("checkpoint"), STORED_FILE_MAX_BYTES) {
         // It has no secret, and wiping it would slow the start down.

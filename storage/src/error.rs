@@ -11,31 +11,17 @@ use std::path::{Path, PathBuf};
 pub enum StorageError {
     /// The data directory is in use by another process, or by another part of this one.
     #[error("{} is in use by another process: a data directory serves one member at a time", dir.display())]
-    InUse {
-        /// The data directory.
-        dir: PathBuf,
-    },
+    InUse { dir: PathBuf },
     /// Acknowledged data is missing or damaged.
     #[error("the store in {} is damaged: {what}. {}", dir.display(), damage_advice(dir))]
-    Damaged {
-        /// The data directory.
-        dir: PathBuf,
-        /// A description of the damage.
-        what: String,
-    },
+    Damaged { dir: PathBuf, what: String },
     /// The data was written by another version of keyraft.
     #[error("the store in {} has format {found}, and this keyraft reads {FORMAT_VERSION}: start the keyraft that wrote it; no record was changed", dir.display())]
-    Version {
-        /// The data directory.
-        dir: PathBuf,
-        /// The version of the format.
-        found: u8,
-    },
+    Version { dir: PathBuf, found: u8 },
     /// The file system has too little free space.
     #[error("{} has {free} bytes free, {needed} are needed: free some space; nothing was written, what was \
              acknowledged is safe", dir.display())]
     Full {
-        /// The data directory.
         dir: PathBuf,
         /// Free bytes.
         free: u64,
@@ -45,18 +31,15 @@ pub enum StorageError {
     /// The operating system returned an error.
     #[error("{}: {doing}: {source}", dir.display())]
     Io {
-        /// The data directory.
         dir: PathBuf,
         /// The failed action.
         doing: &'static str,
-        /// The error.
         source: io::Error,
     },
     /// An earlier write failed, so the content of the disk is unknown.
     #[error("the store in {} stopped after a failure ({reason}): restart the member; if it fails again, check \
              the disk", dir.display())]
     Poisoned {
-        /// The data directory.
         dir: PathBuf,
         /// The first error.
         reason: String,

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::sync_channel;
 
-/// Stores envelopes and the checkpoint in files.
 pub struct FileStore {
     envelopes: EnvelopeFiles,
     shared: Arc<SharedStorage>,

@@ -12,7 +12,6 @@ pub fn entry(index: u64, bytes: &[u8]) -> bool {
     is_accepted(bytes, |record| StoredEntry::parse(record, index).is_ok())
 }
 
-/// The vote.
 pub fn vote(bytes: &[u8]) -> bool {
     is_accepted(bytes, |record| vote_store::decode(record).is_ok())
 }

@@ -94,9 +94,7 @@ use std::sync::atomic::AtomicBool;
 
 /// The stored data of a member, except its identity and its token.
 pub struct Storage {
-    /// The log and the vote.
     pub log: RaftLog,
-    /// Envelopes and the checkpoint.
     pub store: Arc<FileStore>,
     /// Becomes true when a write is refused for the first time because the disk is full.
     pub disk_full: Arc<AtomicBool>,

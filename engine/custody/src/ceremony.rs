@@ -24,13 +24,11 @@ pub enum AnswerError {
     /// It exceeds a limit, or has a wrong MAC.
     #[error("the request was altered, and nothing was handed on: make a new one")]
     Altered,
-    /// The token refuses or fails.
     #[error("the request cannot be answered with the recovery key: {0}")]
     Token(#[from] TokenError),
     /// The answer is too long.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
-    /// The answer cannot be encoded.
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// The system has no random bytes.

@@ -8,10 +8,8 @@ use x509_parser::certificate::X509CertificateParser;
 use x509_parser::nom::Parser;
 use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
 
-/// Why a value is not a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotACertificate {
-    /// It cannot be parsed.
     #[error("it is not an X.509 certificate in DER")]
     Unparsable,
     /// More bytes follow, which could be a private key.

@@ -19,7 +19,6 @@ const EXPORT: &[u8] = b"keyraft locked export";
 /// What the source group sends.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedObjects {
-    /// The source group.
     pub source: GroupId,
     /// The objects, with their keys cloned for the target's token.
     pub contents: Vec<EnvelopeContent>,

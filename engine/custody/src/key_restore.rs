@@ -8,7 +8,6 @@ use keyraft_core::domain::{Envelope, EnvelopeContent, ObjectId};
 use keyraft_core::{codec, limits};
 use serde::{Deserialize, Serialize};
 
-/// Objects that are sealed to be created.
 pub const TO_CREATE: &[u8] = b"keyraft restored objects";
 /// Objects that are sealed only to be found. Their private keys are left out, so they must never be created.
 pub const TO_FIND: &[u8] = b"keyraft objects to find";

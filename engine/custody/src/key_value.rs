@@ -23,7 +23,6 @@ const GENERATED_EXPONENT_MAX_BITS: u64 = 256;
 
 type Value = Zeroizing<Vec<u8>>;
 
-/// The error for an invalid value of an attribute.
 pub fn invalid(attribute: A, why: &str) -> ApiError {
     ApiError::pkcs11(CKR_ATTRIBUTE_VALUE_INVALID, format!("{attribute}: {why}"))
 }
@@ -132,7 +131,6 @@ fn pair_kind(key_type: u64, template: &Attributes) -> ApiResult<KeyAlgorithm> {
     }
 }
 
-/// A secret key from its CKA_VALUE.
 pub fn secret(key_type: u64, template: &Attributes) -> ApiResult<(KeyAlgorithm, Value)> {
     let value = required_bytes(template, A::VALUE)?;
     let algorithm = secret_kind(key_type, value.len() as u64)

@@ -40,7 +40,6 @@ use std::fmt::Display;
 /// Why a file with keys, shares or a ceremony cannot be read or made. Never contains a secret.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FileError {
-    /// What is wrong.
     pub message: String,
     /// What the user can do about it.
     pub help: String,

@@ -9,19 +9,13 @@ use std::path::{Path, PathBuf};
 /// Why a migration failed. Except after `Unfinished`, the data directory is as it was.
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {
-    /// The member is running.
     #[error("{} is in use by another process: stop the member first", .0.display())]
     InUse(PathBuf),
     /// Another member is running.
     #[error(
         "{member} is still running at {address}, and its later changes would be lost: stop all members first"
     )]
-    OtherMemberRuns {
-        /// Its id.
-        member: MemberId,
-        /// Its address.
-        address: String,
-    },
+    OtherMemberRuns { member: MemberId, address: String },
     /// The old files cannot be read.
     #[error(
         "the data directory is damaged, or was not written by commit b75852a: {0}. Migrate another member, or a \
@@ -39,21 +33,11 @@ pub enum MigrateError {
     Storage(#[from] StorageError),
     /// The operating system refused.
     #[error("{}: {source}", path.display())]
-    Io {
-        /// The file or directory.
-        path: PathBuf,
-        /// Its error.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
     /// The migration is committed, but not all files are in their places.
     #[error("the data was migrated, but its files could not be moved into place in {}: {source}. Correct this, \
              and run 'keyraft migrate' again", dir.display())]
-    Unfinished {
-        /// The data directory.
-        dir: PathBuf,
-        /// The error of the operating system.
-        source: io::Error,
-    },
+    Unfinished { dir: PathBuf, source: io::Error },
 }
 
 impl MigrateError {

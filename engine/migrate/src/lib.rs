@@ -32,18 +32,14 @@ use std::path::Path;
 /// What an old data directory contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
-    /// Its group.
     pub group: GroupId,
-    /// Its member.
     pub member: MemberId,
-    /// The cluster epoch of its log.
     pub epoch: ClusterEpoch,
     /// The term of the last entry of its log.
     pub term: u64,
     /// The index of that entry. Among a majority of the voters, the log with the highest epoch, term and index has
     /// every acknowledged change.
     pub index: u64,
-    /// The objects of the group.
     pub objects: usize,
     /// Objects that were created or deleted in this member's own slot. No other member has these changes.
     pub own_slot_changes: usize,
@@ -54,15 +50,10 @@ pub struct Summary {
 /// A member that a migration removes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OtherMember {
-    /// Its id.
     pub member: MemberId,
-    /// Its name.
     pub name: String,
-    /// Its address.
     pub address: String,
-    /// Its role.
     pub serving_role: ServingRole,
-    /// Its priority as primary.
     pub priority: u8,
 }
 

@@ -21,27 +21,16 @@ use keyraft_protocol::{ApiError, ApiResult, Role};
 /// The operation that a key is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyUsage {
-    /// C_Sign
     Sign,
-    /// C_Verify
     Verify,
-    /// C_Encrypt
     Encrypt,
-    /// C_Decrypt
     Decrypt,
-    /// C_SignRecover
     SignRecover,
-    /// C_VerifyRecover
     VerifyRecover,
-    /// C_WrapKey
     Wrap,
-    /// C_UnwrapKey
     Unwrap,
-    /// C_DeriveKey
     Derive,
-    /// C_EncapsulateKey
     Encapsulate,
-    /// C_DecapsulateKey
     Decapsulate,
 }
 

@@ -36,14 +36,10 @@ pub enum Origin<'a> {
     Elsewhere,
 }
 
-/// A protected key.
 #[derive(Clone, Debug)]
 pub struct Holder {
-    /// Its id.
     pub object: ObjectId,
-    /// Its class.
     pub class: ObjectClass,
-    /// Its type and size.
     pub algorithm: Option<KeyAlgorithm>,
     /// Its version, if its label is one of a key ring.
     pub version: Option<RingVersion>,
@@ -68,9 +64,7 @@ pub fn is_key(class: ObjectClass) -> bool {
 /// An object that is about to have these attributes.
 #[derive(Clone, Copy)]
 pub struct Claim<'a> {
-    /// Its attributes.
     pub record: &'a AttributeRecord,
-    /// Where it comes from.
     pub origin: Origin<'a>,
 }
 

@@ -70,11 +70,8 @@ impl Flags {
 /// The properties that operations need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectFlags {
-    /// Its class.
     pub class: ObjectClass,
-    /// Type and size of a key.
     pub algorithm: Option<KeyAlgorithm>,
-    /// Its boolean attributes.
     pub flags: Flags,
     /// Where it is in its life cycle.
     pub state: KeyState,
@@ -85,7 +82,6 @@ pub struct ObjectFlags {
 }
 
 impl ObjectFlags {
-    /// The properties of a record.
     pub fn of(record: &AttributeRecord) -> Self {
         Self {
             class: record.class,

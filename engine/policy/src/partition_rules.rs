@@ -42,7 +42,6 @@ pub(crate) struct PartitionAccess {
     watches_after: Option<Revision>,
 }
 
-/// The token objects that a call names.
 pub fn named_objects(call: &SlotCall) -> impl Iterator<Item = ObjectId> + use<> {
     PartitionAccess::new(call.partition(), &call.request).objects.into_iter().flatten()
 }

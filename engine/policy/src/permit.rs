@@ -188,7 +188,6 @@ pub fn logs_in_by_certificate(state: &State, who: &Principal, role: Role) -> boo
 }
 
 impl Permit<'_> {
-    /// Who it is for.
     pub fn caller(&self) -> &Caller {
         self.caller
     }

@@ -29,7 +29,6 @@ pub struct Admitted<'a> {
 }
 
 impl Admitted<'_> {
-    /// The client.
     pub fn caller(&self) -> &Caller {
         self.caller
     }
@@ -192,7 +191,6 @@ pub fn suspension_error(client: &Principal) -> ApiError {
     ApiError::new(FailureKind::Forbidden, text)
 }
 
-/// The error for an operator that was suspended.
 pub fn suspended_operator_error(name: &Name) -> ApiError {
     let text = format!(
         "the operator '{name}' is suspended: let another operator or root on a member run 'keyraft operator resume {name}'"

@@ -54,7 +54,6 @@ const ADDRESSES_FILE: &str = "member-addresses";
 
 /// What a member knows about its own process and those of the others.
 pub struct Discovery {
-    /// This process.
     pub own: RwLock<OwnProcess>,
     /// Notified when another member has reached this process, which can change the address to announce.
     pub reached: watch::Sender<()>,

@@ -4,7 +4,6 @@ use keyraft_core::domain::MemberId;
 use keyraft_protocol::{MemberProcess, ProcessVerdict};
 use std::collections::BTreeMap;
 
-/// This process.
 #[derive(Debug, derive_new::new)]
 pub struct OwnProcess {
     id: u64,

@@ -11,9 +11,7 @@ use tokio::sync::watch;
 
 /// The connections of this process to the other members.
 pub struct ProcessPeers {
-    /// The connections.
     pub links: Arc<dyn Peers>,
-    /// Knows this process.
     pub discovery: Arc<Discovery>,
 }
 

@@ -42,7 +42,6 @@ struct Entry {
     change: Option<(u64, Instant)>,
 }
 
-/// The member of each source.
 pub struct SourceTable {
     entries: ProcessTable<u32, u32, Entry>,
     rotation: WeightedRoundRobin,

@@ -28,14 +28,12 @@ pub struct CandidateContext {
     pub active: bool,
     /// True if it has a cloning domain in common with every member that is in sync.
     pub shares_domains: bool,
-    /// Its priority.
     pub priority: u8,
     /// The serial number of its token.
     pub serial: String,
 }
 
 impl CandidateTable {
-    /// Stores a member's report.
     pub fn note(&mut self, member: MemberId, fitness: Fitness, now: Instant) {
         let uptime = Duration::from_millis(fitness.uptime_ms);
         let mut up_since = now.checked_sub(uptime).unwrap_or(now);

@@ -10,7 +10,6 @@ use std::time::Duration;
 /// up-to-date log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The member.
     pub member: MemberId,
     /// True for an active member. A standby member becomes primary only if no active member can.
     pub active: bool,

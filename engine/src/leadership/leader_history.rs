@@ -12,12 +12,10 @@ use keyraft_core::limits;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// A leadership transfer that a leader requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderTransfer {
     /// The term of the leader that requested it.
     pub term: u64,
-    /// The designated successor.
     pub to: MemberId,
 }
 

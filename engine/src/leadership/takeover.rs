@@ -31,7 +31,6 @@ impl Takeover {
         }
     }
 
-    /// Stores an answer.
     pub fn note(&mut self, member: MemberId, state: ServiceState, now: Instant) {
         self.answers.insert(member, (now, state));
     }

@@ -24,7 +24,6 @@ pub struct LeadershipView {
     pub me: MemberId,
     /// False if its token has failed, or only its disk is full: then any other candidate is better.
     pub fit: bool,
-    /// The best candidate.
     pub best: Option<MemberId>,
     /// True if every voter whose process runs has reported since the election.
     pub all_reported: bool,

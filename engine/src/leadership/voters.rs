@@ -18,7 +18,6 @@ pub struct ClusterView {
     pub me: MemberId,
     /// The members in the replicated member list.
     pub roster: BTreeSet<MemberId>,
-    /// The voters.
     pub voters: BTreeSet<MemberId>,
     /// The members that replicate without a vote.
     pub learners: BTreeSet<MemberId>,
@@ -30,14 +29,12 @@ pub struct ClusterView {
     pub behind: BTreeMap<MemberId, u64>,
 }
 
-/// One change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Finish the change that an earlier primary started.
     Finish,
     /// Remove a member that is not in the member list any more.
     Remove(MemberId),
-    /// Add a new member without a vote.
     AddLearner(MemberId),
     /// Give a vote to a learner.
     Promote(MemberId),

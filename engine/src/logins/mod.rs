@@ -241,7 +241,6 @@ impl Logins {
         }
     }
 
-    /// A caller's attempt.
     fn pin_attempt<'a>(
         &self,
         call: &'a SlotCall,

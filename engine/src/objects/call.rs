@@ -8,7 +8,6 @@ use keyraft_protocol::{
 use keyraft_token::TokenTimeouts;
 use std::time::Duration;
 
-/// The result of a call.
 pub(crate) type SlotResult = ApiResult<SlotAnswer>;
 
 /// Why a call cannot continue: an error, or a session object that this member does not have.

@@ -17,7 +17,6 @@ use keyraft_protocol::{ApiError, ApiResult, FailureKind, KeyRef};
 use keyraft_token::UsedKey;
 use std::sync::Arc;
 
-/// The object that a call refers to.
 #[derive(Clone, Copy)]
 enum ObjectRef {
     Replicated(ObjectId),
@@ -33,7 +32,6 @@ pub(super) struct OpenedObject {
 }
 
 impl OpenedObject {
-    /// The key for the token.
     pub(super) fn used_key(&self) -> UsedKey {
         if self.content.record.class == ObjectClass::PublicKey {
             return UsedKey::Public(Arc::new(self.content.record.clone()));

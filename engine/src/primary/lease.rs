@@ -25,7 +25,6 @@ impl Lease {
         self.end.fetch_max(nanos(sent.0 + limits::LEASE), Ordering::AcqRel);
     }
 
-    /// True if the lease is valid now.
     pub fn is_valid(&self, now: BootTime) -> bool {
         nanos(now.0) < self.end.load(Ordering::Acquire)
     }
@@ -65,7 +64,6 @@ impl Grants {
         limits::LEASE_WAIT.saturating_sub(now.saturating_duration_since(last))
     }
 
-    /// Removes expired leases.
     pub fn remove_expired(&mut self, now: Instant) {
         self.last.retain(|_, received| now.saturating_duration_since(*received) < limits::LEASE_WAIT);
     }

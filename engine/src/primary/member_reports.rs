@@ -10,7 +10,6 @@ use keyraft_token::TokenTimeouts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// The last report of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastReport {
     /// When it arrived.
@@ -19,7 +18,6 @@ pub struct LastReport {
     pub reached: LogIndex,
     /// Objects that wait to be finalized.
     pub objects: BTreeMap<ObjectId, ObjectStatus>,
-    /// The health of its token.
     pub token: TokenHealth,
     /// True if it repeatedly fails to update its token.
     pub stuck: bool,
@@ -45,7 +43,6 @@ impl LastReport {
 /// What the primary knows in addition to the replicated state.
 #[derive(Clone, Debug, Default)]
 pub struct MemberReports {
-    /// The last report of each member.
     pub latest: BTreeMap<MemberId, LastReport>,
     /// Since when each pending request has been waiting here, not counting the pauses of this process.
     pub waiting: BTreeMap<RequestId, Instant>,

@@ -17,7 +17,6 @@ use tracing::warn;
 
 /// What this member observes to determine its fitness.
 pub struct NodeHealth {
-    /// Its data directory.
     pub dir: PathBuf,
     /// The network interfaces that it monitors.
     pub interfaces: Vec<String>,
@@ -32,7 +31,6 @@ struct HealthState {
     chosen: Option<u64>,
 }
 
-/// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MachineStatus {
     disk_healthy: bool,
@@ -79,7 +77,6 @@ impl NodeHealth {
         })
     }
 
-    /// This member's current fitness.
     pub(super) fn fitness(&self, now: Instant) -> Fitness {
         let state = self.state.lock();
         let uptime = now.saturating_duration_since(state.up_since);

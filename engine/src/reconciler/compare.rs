@@ -19,23 +19,16 @@ use std::sync::Arc;
 
 /// What is compared: the replicated state, and this member's copies of it.
 pub struct Replica {
-    /// This member.
     pub me: MemberId,
-    /// Its group.
     pub group: GroupId,
-    /// The replicated state.
     pub state: Arc<AppliedState>,
-    /// The member's token.
     pub token: Token,
-    /// Decrypts envelopes.
     pub keys: Arc<EnvelopeKeys>,
     /// Objects that were deleted on this member only.
     pub local_changes: Arc<LocalChanges>,
-    /// The index of objects.
     pub index: Arc<ObjectIndex>,
 }
 
-/// The objects to compare.
 #[derive(Default)]
 pub(super) struct Scope {
     /// True for all objects in the replicated state, in the index or in the token.
@@ -45,9 +38,7 @@ pub(super) struct Scope {
     pub uncommitted: BTreeSet<ObjectId>,
 }
 
-/// The result of a comparison.
 pub(super) struct Differences {
-    /// The objects that were compared.
     pub compared: BTreeSet<ObjectId>,
     pub plan: Plan,
     /// Those whose entry in the index is missing, old or superfluous.

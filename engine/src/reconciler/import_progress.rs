@@ -169,7 +169,6 @@ impl Progress {
         }
     }
 
-    /// The token's health.
     pub fn token(&self) -> TokenHealth {
         self.inner.lock().token.clone()
     }

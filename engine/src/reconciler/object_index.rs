@@ -28,7 +28,6 @@ impl ObjectIndex {
         entries.into_iter().for_each(|(object, entry)| index.insert(object, entry));
     }
 
-    /// Removes an object.
     pub fn remove(&self, object: ObjectId) {
         self.0.write().remove(object);
     }
@@ -48,17 +47,14 @@ impl ObjectIndex {
         self.0.read().is_supported_by(token)
     }
 
-    /// The entry of one object.
     pub fn entry(&self, object: ObjectId) -> Option<Arc<Entry>> {
         self.0.read().entry(object).cloned()
     }
 
-    /// The indexed version of an object.
     pub fn version(&self, object: ObjectId) -> Option<Version> {
         self.0.read().entry(object).map(|entry| entry.version)
     }
 
-    /// The ids of all objects in the index.
     pub fn ids(&self) -> Vec<ObjectId> {
         self.0.read().ids().collect()
     }

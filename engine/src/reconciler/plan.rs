@@ -8,10 +8,8 @@ use keyraft_core::mutant::Mutant;
 use keyraft_state::{Phase, State, SyncState};
 use std::collections::BTreeSet;
 
-/// One action for one object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Import this content into the token.
     Import(ContentKey),
     /// Delete all copies of this object from the token.
     Drop(ObjectId),
@@ -20,7 +18,6 @@ pub enum Step {
 /// What to do with the objects of a scope.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The actions.
     pub steps: Vec<Step>,
     /// Objects whose copies are kept only because the state is not confirmed yet.
     pub unconfirmed: Vec<ObjectId>,

@@ -12,7 +12,6 @@ use keyraft_token::KeySource;
 use std::sync::{Arc, Weak};
 use tracing::warn;
 
-/// The group's keys in this member's store.
 pub(super) struct StoredKeys {
     pub group: GroupId,
     /// Weak, because the threads of a hung token must not keep the store open.

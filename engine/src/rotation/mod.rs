@@ -60,7 +60,6 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Executes the steps of a rotation.
 #[derive(derive_new::new)]
 #[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
 pub(crate) struct Rotation {

@@ -69,7 +69,6 @@ impl Deref for Entry {
     }
 }
 
-/// A page of results.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     /// Object ids, ascending.
@@ -114,7 +113,6 @@ impl Index {
         self.entries.insert(object, Arc::new(entry));
     }
 
-    /// Removes an object.
     pub fn remove(&mut self, object: ObjectId) {
         let Some(old) = self.entries.remove(&object) else { return };
         self.count_key(&old, -1);
@@ -122,12 +120,10 @@ impl Index {
         old.hashes.iter().for_each(|hash| self.postings.remove(*hash, object));
     }
 
-    /// The entry of an object.
     pub fn entry(&self, object: ObjectId) -> Option<&Arc<Entry>> {
         self.entries.get(&object)
     }
 
-    /// The ids of all objects in the index.
     pub fn ids(&self) -> impl Iterator<Item = ObjectId> {
         self.entries.keys().copied()
     }

@@ -51,7 +51,6 @@ pub fn open(
 pub struct Opened {
     /// The generation of the SMK that wrapped it.
     pub generation: Generation,
-    /// Its content.
     pub content: Arc<EnvelopeContent>,
     /// The properties that operations need.
     pub traits: ObjectFlags,
@@ -78,7 +77,6 @@ pub struct DecryptedSessionObjects {
 }
 
 impl DecryptedSessionObjects {
-    /// A decrypted object.
     pub fn get(&mut self, name: SessionObjectId) -> Option<Arc<Opened>> {
         self.clock += 1;
         let (used, opened) = self.opened.get_mut(&name)?;
@@ -86,7 +84,6 @@ impl DecryptedSessionObjects {
         Some(opened.clone())
     }
 
-    /// Adds a decrypted object.
     pub fn keep(
         &mut self,
         name: SessionObjectId,
@@ -108,7 +105,6 @@ impl DecryptedSessionObjects {
         self.opened.insert(name, (self.clock, opened));
     }
 
-    /// Removes a deleted object.
     pub fn forget(&mut self, name: SessionObjectId) {
         self.opened.remove(&name);
     }

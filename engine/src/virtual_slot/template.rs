@@ -25,7 +25,6 @@ use zeroize::Zeroizing;
 /// A key that a token will generate or import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyPlan {
-    /// Kind and size.
     pub algorithm: KeyAlgorithm,
     /// Its attributes: the template, completed by the defaults.
     pub attributes: Attributes,
@@ -34,18 +33,14 @@ pub struct KeyPlan {
 /// A key pair that a token will generate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PairPlan {
-    /// Kind and size.
     pub algorithm: KeyAlgorithm,
-    /// The attributes of the public key.
     pub public: Attributes,
-    /// The attributes of the private key.
     pub private: Attributes,
 }
 
 /// A key whose size is only known after a token has created it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportPlan {
-    /// Its class.
     pub class: ObjectClass,
     /// CKK_
     pub key_type: u64,
@@ -66,7 +61,6 @@ pub enum ImportedObject {
     Plain(AttributeRecord),
 }
 
-/// The origin of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Provenance {
     /// Generated with this mechanism.
@@ -127,7 +121,6 @@ fn check_kind(template: &Attributes, algorithm: KeyAlgorithm) -> ApiResult<()> {
     }
 }
 
-/// The default attributes of an object class.
 pub fn defaults(class: ObjectClass, key_type: Option<u64>) -> Attributes {
     let empty = || V::Bytes(Vec::new());
     let mut attributes: Attributes = [
@@ -555,7 +548,6 @@ pub fn key_record(plan: KeyPlan, public_attributes: &Attributes, provenance: Pro
     AttributeRecord { class: algorithm.resident_class(), algorithm: Some(algorithm), attributes }
 }
 
-/// The record of a public key.
 pub fn public_record(
     algorithm: KeyAlgorithm,
     mut attributes: Attributes,

@@ -21,13 +21,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub(super) type Result<T, E = TokenError> = std::result::Result<T, E>;
-/// The result of one PKCS#11 function.
 pub(super) type CallResult<T> = Result<T, Fault>;
 
 /// A PKCS#11 function that did not return CKR_OK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
-    /// The function.
     pub call: &'static str,
     /// Its CKR_ number.
     pub code: u64,
@@ -47,7 +45,6 @@ pub(super) fn retry<T, E>(mut call: impl FnMut() -> Result<T, E>) -> Result<T, E
     call().or_else(|_| call()).or_else(|_| call())
 }
 
-/// Who caused a token's error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenErrorCause {
     /// A healthy token refuses the request.
@@ -65,25 +62,17 @@ pub enum TokenErrorCause {
 /// Why a token did not execute a request.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TokenError {
-    /// The PKCS#11 library cannot be used.
     #[error(
         "the PKCS#11 library {path} cannot be used: {reason}. Check the path and the library's configuration"
     )]
-    Module {
-        /// The library.
-        path: PathBuf,
-        /// The reason.
-        reason: String,
-    },
+    Module { path: PathBuf, reason: String },
     /// The directory of the embedded token cannot be used.
     #[error("the embedded token's directory {dir}: {reason}")]
     Folder {
-        /// The directory.
         dir: PathBuf,
         /// The reason, and what to do.
         reason: String,
     },
-    /// No slot matches the configuration.
     #[error(
         "no token matches {choice}: {found}. {}", match .has_only_blank {
             true => "Initialize it with its vendor's tool, or with --create-token",
@@ -114,13 +103,11 @@ pub enum TokenError {
     NotSetUp {
         /// What stands in the way.
         reason: String,
-        /// What helps.
         advice: &'static str,
     },
     /// This process already uses the token. Two users would interfere with each other's sessions.
     #[error("this process has already opened the token: close the first handle before you open a second one")]
     InUse,
-    /// The PIN is incorrect.
     #[error(
         "the token refuses the PIN. Check it before you try again: tokens lock the PIN after a few wrong \
          attempts"
@@ -142,7 +129,6 @@ pub enum TokenError {
          Nothing was handed on"
     )]
     NotAsRecorded(Box<TokenError>),
-    /// The token has locked its PIN.
     #[error(
         "the token has locked its PIN: its security officer must set a new one. 'keyraft recover --token-so-pin-file FILE' \
          sets the configured PIN, and keeps all keys"
@@ -151,11 +137,9 @@ pub enum TokenError {
     /// A PKCS#11 function failed.
     #[error("{call} returned {name}", name = return_value(*.code))]
     Call {
-        /// The function.
         call: &'static str,
         /// Its CKR_ number.
         code: u64,
-        /// Who caused it.
         cause: TokenErrorCause,
     },
     /// The mechanism is not supported, or its parameter is invalid.
@@ -178,12 +162,7 @@ pub enum TokenError {
     WrongCheckValue,
     /// The token does not support this key type.
     #[error("a key of type {algorithm} is refused: {why}")]
-    UnsupportedReason {
-        /// The key type.
-        algorithm: KeyAlgorithm,
-        /// The reason.
-        why: UnsupportedReason,
-    },
+    UnsupportedReason { algorithm: KeyAlgorithm, why: UnsupportedReason },
     /// The token is in FIPS mode, and may not use the mechanism with this name in this way.
     #[error("the token is in FIPS mode, and this use of {0} is not approved")]
     NotApproved(&'static str),
@@ -206,13 +185,11 @@ pub enum TokenError {
          Try again, and check the token with its vendor's tools if the error remains"
     )]
     Unreadable(Box<TokenError>),
-    /// A destroyed object still exists.
     #[error("the token reported that it destroyed object {0}, but the object still exists")]
     NotDestroyed(ObjectId),
     /// The token does not have this object. jepsen-lite recognizes this error by its text.
     #[error("the token does not have object {0}")]
     Missing(ObjectId),
-    /// A key could not be imported on demand.
     #[error(
         "object {0} could not be imported on demand: {1}. If the token is full, lower token.on_demand_keys"
     )]
@@ -262,7 +239,6 @@ pub enum TokenError {
     /// The token does not respond.
     #[error("the token did not respond within {0} s")]
     Hangs(u64),
-    /// The token was closed.
     #[error("the token was closed")]
     Closed,
     /// C_Initialize failed, as it does in many libraries while their device or daemon is away.
@@ -271,12 +247,10 @@ pub enum TokenError {
          library's configuration{}", nss_advice(.path), name = return_value(*.code)
     )]
     NotInitialized {
-        /// The library.
         path: PathBuf,
         /// The CKR_ number.
         code: u64,
     },
-    /// More than one slot matches the configuration.
     #[error(
         "several tokens match {choice}: {found}. Set token.label or token.serial in the configuration, or token.slot"
     )]
@@ -292,7 +266,6 @@ pub enum TokenError {
          with the vendor's tool and omit --create-token"
     )]
     MayExist {
-        /// The label of the new token.
         label: String,
         /// The slots and their errors.
         failures: String,

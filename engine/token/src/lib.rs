@@ -103,7 +103,6 @@ pub struct Pin {
 }
 
 impl Pin {
-    /// Creates a PIN.
     pub fn new(pin: String) -> Self {
         Self { text: Zeroizing::new(pin), is_sealed: false }
     }
@@ -130,7 +129,6 @@ impl fmt::Debug for Pin {
     }
 }
 
-/// The configuration of a token.
 #[derive(Clone, Debug)]
 pub struct TokenConfig {
     /// The source of its functions.
@@ -221,7 +219,6 @@ pub struct WrappedNewKey {
     pub public_attributes: Attributes,
 }
 
-/// The content of a token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inventory {
     /// The keys of this group, one entry per copy, sorted.
@@ -230,7 +227,6 @@ pub struct Inventory {
     pub other_groups: Vec<(GroupId, usize)>,
     /// SMKs of the bound group.
     pub smks: Vec<Generation>,
-    /// Its locked SMKs.
     pub locked_smks: Vec<LockedSmkId>,
     /// Complete objects that were not created by keyraft.
     pub foreign: usize,

@@ -42,13 +42,10 @@ pub struct TokenTimeouts {
 }
 
 impl TokenSettings {
-    /// The most bytes of `initialize_args`.
     pub const INITIALIZE_ARGS_MAX_BYTES: usize = 4096;
     /// The range of `sessions`. With fewer, a health check would have to wait for a long task.
     pub const SESSIONS: RangeInclusive<usize> = 5..=64;
-    /// The range of `health_interval` in milliseconds.
     pub const HEALTH_INTERVAL_MS: RangeInclusive<u32> = 200..=600_000;
-    /// The range of each timeout in milliseconds.
     pub const TIMEOUT_MS: RangeInclusive<u32> = 500..=300_000;
 
     /// Checks the bounds.

@@ -27,7 +27,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// The copies of one object.
 #[derive(Default)]
 pub(super) struct Copies {
     /// The content that was imported and verified since this start. None for copies that were only found.
@@ -50,7 +49,6 @@ impl Copies {
     }
 }
 
-/// The SMK of one generation.
 pub(super) struct Smk {
     /// The token object.
     pub token: Handle,
@@ -159,7 +157,6 @@ pub(super) struct TokenState {
     pub calls: Arc<RunningCalls>,
 }
 
-/// The keys for health checks.
 pub(super) struct HealthCheckKey {
     pub key: Handle,
     pub expected: Vec<u8>,

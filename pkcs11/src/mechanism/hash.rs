@@ -6,12 +6,10 @@ use sha2::digest::common::hazmat::{SerializableState, SerializedState};
 
 macro_rules! hashes {
     ($($kind:ident = $mechanism:ident, $hasher:ty, $bytes:literal;)*) => {
-        /// A hash that the module computes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Hash { $($kind,)* }
 
         impl Hash {
-            /// All of them.
             pub const ALL: &[Self] = &[$(Self::$kind,)*];
 
             /// The hash of a CKM_ constant.
@@ -29,18 +27,15 @@ macro_rules! hashes {
                 match self { $(Self::$kind => $bytes,)* }
             }
 
-            /// Starts a digest.
             pub fn begin(self) -> Hasher {
                 match self { $(Self::$kind => Hasher::$kind(<$hasher>::new()),)* }
             }
         }
 
-        /// A digest in progress.
         #[derive(Clone)]
         pub(crate) enum Hasher { $($kind($hasher),)* }
 
         impl Hasher {
-            /// Adds data.
             pub fn update(&mut self, data: &[u8]) {
                 match self { $(Self::$kind(hasher) => hasher.update(data),)* }
             }

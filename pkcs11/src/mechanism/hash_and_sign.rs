@@ -8,7 +8,6 @@ use keyraft_client::domain::{Mechanism, Parameters, digest_info};
 /// The parts of a mechanism that hashes and signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HashAndSign {
-    /// The hash.
     pub hash: Hash,
     /// The mechanism that signs the result of [`HashAndSign::signing_input`].
     pub sign_mechanism: CK_MECHANISM_TYPE,

@@ -78,7 +78,6 @@ fn single_handle(handles: &[u64]) -> Result<u64> {
     handles.first().copied().ok_or(Rv(CKR_DEVICE_ERROR))
 }
 
-/// C_GenerateKey.
 pub(crate) fn generate_key(session: &Session, mechanism: &Mechanism, template: &Attributes) -> Result<u64> {
     let persistence = persistence(session, template, false)?;
     let method = |_| CreateMethod::Generate { mechanism: mechanism.clone(), template: template.clone() };
@@ -111,7 +110,6 @@ pub(crate) fn generate_pair(
     }
 }
 
-/// C_CreateObject.
 pub(crate) fn create_object(session: &Session, template: &Attributes) -> Result<u64> {
     let persistence = persistence(session, template, false)?;
     single_handle(&create_at_member(session, persistence, &[], |_| CreateMethod::Create {
@@ -119,7 +117,6 @@ pub(crate) fn create_object(session: &Session, template: &Attributes) -> Result<
     })?)
 }
 
-/// C_CopyObject.
 pub(crate) fn copy_object(session: &Session, handle: u64, template: &Attributes) -> Result<u64> {
     let original = object(session, handle)?;
     let record = session.slot.record(&original)?;
@@ -131,7 +128,6 @@ pub(crate) fn copy_object(session: &Session, handle: u64, template: &Attributes)
     Ok(copy)
 }
 
-/// C_UnwrapKey.
 pub(crate) fn unwrap_key(
     session: &Session,
     mechanism: &Mechanism,
@@ -153,7 +149,6 @@ pub(crate) fn unwrap_key(
     single_handle(&create_at_member(session, persistence, &[&unwrapping], method)?)
 }
 
-/// C_DeriveKey.
 pub(crate) fn derive_key(
     session: &Session,
     mechanism: &Mechanism,
@@ -203,7 +198,6 @@ pub(crate) fn encapsulate_key(
     Ok((Output::Bytes(ciphertext.into()), store_created(session, created)?))
 }
 
-/// C_DecapsulateKey.
 pub(crate) fn decapsulate_key(
     session: &Session,
     mechanism: &Mechanism,

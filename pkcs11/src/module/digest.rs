@@ -23,7 +23,6 @@ pub(crate) fn init(session: &Session, mechanism: Option<&Mechanism>) -> Result<(
     Ok(())
 }
 
-/// C_DigestUpdate.
 pub(crate) fn update(session: &Session, part: &[u8]) -> Result<()> {
     let mut hasher = session.take_digest()?;
     hasher.update(part);
@@ -53,7 +52,6 @@ pub(crate) fn finish(session: &Session, data: Option<&[u8]>, buffer: OutputBuffe
     Ok(Output::Bytes(Zeroizing::new(hasher.finish())))
 }
 
-/// C_GetOperationState.
 pub(crate) fn save_state(session: &Session, buffer: OutputBuffer) -> Result<Output> {
     let saved = Zeroizing::new(session.saveable_digest()?.save());
     let (Ok(output) | Err((output, _))) = Output::fit(saved, buffer);

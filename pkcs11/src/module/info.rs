@@ -31,7 +31,6 @@ fn version() -> CK_VERSION {
     }
 }
 
-/// C_GetInfo.
 pub(crate) fn module(cryptoki_version: CK_VERSION) -> CK_INFO {
     CK_INFO {
         cryptokiVersion: cryptoki_version,
@@ -42,7 +41,6 @@ pub(crate) fn module(cryptoki_version: CK_VERSION) -> CK_INFO {
     }
 }
 
-/// C_GetSlotInfo.
 pub(crate) fn slot(slot: &Slot) -> CK_SLOT_INFO {
     let present = if slot.is_present() { CKF_TOKEN_PRESENT } else { 0 };
     CK_SLOT_INFO {
@@ -55,7 +53,6 @@ pub(crate) fn slot(slot: &Slot) -> CK_SLOT_INFO {
     }
 }
 
-/// C_GetTokenInfo.
 pub(crate) fn token(module: &Module, id: CK_SLOT_ID) -> Result<CK_TOKEN_INFO> {
     let slot = module.slot(id)?;
     slot.check_present()?;
@@ -99,7 +96,6 @@ pub(crate) fn token(module: &Module, id: CK_SLOT_ID) -> Result<CK_TOKEN_INFO> {
     })
 }
 
-/// C_GetMechanismInfo.
 pub(crate) fn mechanism(
     module: &Module,
     slot: CK_SLOT_ID,
@@ -110,7 +106,6 @@ pub(crate) fn mechanism(
     Ok(CK_MECHANISM_INFO { ulMinKeySize: found.min_key, ulMaxKeySize: found.max_key, flags: found.flags })
 }
 
-/// C_GetSessionInfo.
 pub(crate) fn session(session: &Session) -> CK_SESSION_INFO {
     CK_SESSION_INFO {
         slotID: session.slot.id,

@@ -15,11 +15,9 @@ use cryptoki_sys::{
 use keyraft_client::domain::{Mechanism, SupportedMechanism};
 use zeroize::Zeroizing;
 
-/// An encrypted message.
 pub(crate) struct EncryptedMessage {
     /// The ciphertext. It has the same length as the plaintext.
     pub ciphertext: Vec<u8>,
-    /// The tag.
     pub tag: Vec<u8>,
 }
 
@@ -41,7 +39,6 @@ pub(crate) fn begin(
     session.begin_message_operation(operation)
 }
 
-/// C_EncryptMessage.
 pub(crate) fn encrypt(
     session: &Session,
     gcm: &GcmParameters,
@@ -58,7 +55,6 @@ pub(crate) fn encrypt(
     Ok(EncryptedMessage { ciphertext: ciphertext.to_vec(), tag: tag.to_vec() })
 }
 
-/// C_DecryptMessage.
 pub(crate) fn decrypt(
     session: &Session,
     gcm: &GcmParameters,
@@ -88,7 +84,6 @@ pub(crate) fn sign_to(session: &Session, data: &[u8], buffer: OutputBuffer) -> R
     Ok(output)
 }
 
-/// C_VerifyMessage.
 pub(crate) fn verify(session: &Session, data: &[u8], signature: &[u8]) -> Result<()> {
     let operation = session.message_operation(OperationKind::Verify)?;
     let parameters = operation.mechanism().parameters.clone();

@@ -44,7 +44,6 @@ const SESSIONS_MAX: usize = 65_536;
 /// access a new session.
 static LAST_SESSION: AtomicU64 = AtomicU64::new(0);
 
-/// The initialised module.
 pub(crate) struct Module {
     groups: Vec<GroupSlots>,
     sessions: RwLock<BTreeMap<u64, Arc<Session>>>,
@@ -96,12 +95,10 @@ impl Module {
         changed.map(|slot| slot.id).ok_or(Rv(CKR_NO_EVENT))
     }
 
-    /// One slot.
     pub fn slot(&self, id: u64) -> Result<Arc<Slot>> {
         self.groups.iter().find_map(|group| group.get(id)).ok_or(Rv(CKR_SLOT_ID_INVALID))
     }
 
-    /// One session.
     pub fn session(&self, handle: u64) -> Result<Arc<Session>> {
         self.sessions.read().get(&handle).cloned().ok_or(Rv(CKR_SESSION_HANDLE_INVALID))
     }
@@ -113,7 +110,6 @@ impl Module {
         of_slot.fold((0, 0), |(all, rw), session| (all + 1, rw + u64::from(session.read_write)))
     }
 
-    /// C_OpenSession.
     pub fn open_session(&self, slot: u64, flags: u64) -> Result<u64> {
         let slot = self.slot(slot)?;
         if flags & CKF_SERIAL_SESSION == 0 {
@@ -145,7 +141,6 @@ impl Module {
         Ok(())
     }
 
-    /// C_CloseAllSessions.
     pub fn close_all(&self, slot: u64) -> Result<()> {
         let slot = self.slot(slot)?;
         // They are dropped without the lock, because that may call a member.
@@ -165,7 +160,6 @@ impl Module {
         }
     }
 
-    /// C_Login.
     pub fn login(&self, session: u64, user: u64, pin: Option<&[u8]>) -> Result<()> {
         let session = self.session(session)?;
         let pin: &[u8] = match pin {
@@ -195,7 +189,6 @@ impl Module {
         Ok(())
     }
 
-    /// C_InitToken.
     pub fn init_token(&self, slot: u64, pin: &[u8]) -> Result<()> {
         let slot = self.slot(slot)?;
         if self.session_counts(slot.id).0 > 0 {
@@ -210,17 +203,14 @@ fn secret(bytes: &[u8]) -> SecretBytes {
     SecretBytes(Zeroizing::new(bytes.to_vec()))
 }
 
-/// The object of a handle.
 pub(crate) fn object(session: &Session, handle: u64) -> Result<Object> {
     session.slot.session_objects.get(handle).ok_or(Rv(CKR_OBJECT_HANDLE_INVALID))
 }
 
-/// The key of a handle.
 pub(crate) fn key(session: &Session, handle: u64) -> Result<Object> {
     object(session, handle).map_err(Rv::as_key_handle_error)
 }
 
-/// C_InitPIN.
 pub(crate) fn init_pin(session: &Session, pin: &[u8]) -> Result<()> {
     if session.slot.role() != Some(Role::SecurityOfficer) {
         return Err(Rv(CKR_USER_NOT_LOGGED_IN));
@@ -231,7 +221,6 @@ pub(crate) fn init_pin(session: &Session, pin: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// C_SetPIN.
 pub(crate) fn set_pin(session: &Session, old: &[u8], new: &[u8]) -> Result<()> {
     if !session.read_write {
         return Err(Rv(CKR_SESSION_READ_ONLY));
@@ -239,7 +228,6 @@ pub(crate) fn set_pin(session: &Session, old: &[u8], new: &[u8]) -> Result<()> {
     session.slot.set_pin(&secret(old), &secret(new))
 }
 
-/// C_WrapKey.
 pub(crate) fn wrap_key(
     session: &Session,
     mechanism: &Mechanism,
@@ -259,7 +247,6 @@ pub(crate) fn wrap_key(
     Ok(Output::fit(output.0, buffer).unwrap_or_else(|(output, _)| output))
 }
 
-/// C_DestroyObject.
 pub(crate) fn destroy_object(session: &Session, handle: u64) -> Result<()> {
     match object(session, handle)? {
         Object::Session(object) => {
@@ -304,7 +291,6 @@ pub(crate) fn object_size(session: &Session, handle: u64) -> Result<u64> {
     Ok(record.attributes.values().map(|value| attribute::bytes(value).len() as u64).sum())
 }
 
-/// C_SetAttributeValue.
 pub(crate) fn set_attributes(session: &Session, handle: u64, attributes: &Attributes) -> Result<()> {
     let object = object(session, handle)?;
     match &object {
@@ -337,7 +323,6 @@ pub(crate) fn set_attributes(session: &Session, handle: u64, attributes: &Attrib
     Ok(())
 }
 
-/// The category of a kind of operation.
 pub(crate) fn operation_category(kind: OperationKind) -> OperationCategory {
     match kind {
         OperationKind::Encrypt | OperationKind::Decrypt => OperationCategory::Cipher,
@@ -507,7 +492,6 @@ pub(crate) fn finish_verify(session: &Session, kind: OperationKind, signature: O
     run_step(session, kind, |_| false, |operation| operation.finish_verify(&session.slot, signature))
 }
 
-/// C_GenerateRandom.
 pub(crate) fn random(session: &Session, bytes: usize) -> Result<Zeroizing<Vec<u8>>> {
     // The requested length must not cause a huge allocation, so the buffer grows with the received bytes. The
     // reallocated data is not secret yet.

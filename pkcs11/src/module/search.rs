@@ -13,7 +13,6 @@ use keyraft_client::run_blocking;
 use keyraft_client::session::{CallResult, Found, key_names};
 use std::collections::VecDeque;
 
-/// C_FindObjectsInit.
 pub(crate) fn find_init(session: &Session, mut template: Attributes) -> Result<()> {
     if session.is_searching() {
         return Err(Rv(CKR_OPERATION_ACTIVE));
@@ -136,7 +135,6 @@ pub(crate) fn find(session: &Session, max: usize) -> Result<Vec<u64>> {
     Ok(handles)
 }
 
-/// C_FindObjectsFinal.
 pub(crate) fn find_final(session: &Session) -> Result<()> {
     session.take_search().map(|_| ())
 }

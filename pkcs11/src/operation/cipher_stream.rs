@@ -9,12 +9,9 @@ use zeroize::Zeroizing;
 /// The block size of AES, bytes.
 pub(crate) const BLOCK: usize = 16;
 
-/// The direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direction {
-    /// C_Encrypt
     Encrypt,
-    /// C_Decrypt
     Decrypt,
 }
 
@@ -40,9 +37,7 @@ pub(crate) struct CipherStream {
 
 /// A single-part operation.
 pub(crate) struct StreamPiece {
-    /// The mechanism.
     pub mechanism: Mechanism,
-    /// The data.
     pub data: Zeroizing<Vec<u8>>,
 }
 

@@ -7,7 +7,6 @@ use cryptoki_sys::{
 use keyraft_client::domain::{AttributeType as A, ObjectClass};
 use keyraft_client::limits;
 
-/// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OperationKind {
     Sign,
@@ -26,7 +25,6 @@ impl OperationKind {
         if self == Self::Decrypt { limits::CIPHERTEXT_MAX_BYTES } else { limits::OPERATION_DATA_MAX_BYTES }
     }
 
-    /// All kinds.
     pub const ALL: [Self; 7] = [
         Self::Sign,
         Self::SignRecover,

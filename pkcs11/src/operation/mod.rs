@@ -45,7 +45,6 @@ const MUCH_DATA_BYTES: usize = 64 * 1024;
 /// Writes an IV to the application's CK_GCM_PARAMS, unless it is the one that was written last.
 pub(crate) type ReturnIv = Arc<dyn Fn(&[u8]) -> Result<()> + Send + Sync>;
 
-/// The data collected so far.
 #[derive(Clone)]
 enum CollectedData {
     /// No data.
@@ -71,7 +70,6 @@ struct PendingOutput {
 /// An operation with a key, from its Init function to its end.
 #[derive(Clone)]
 pub(crate) struct KeyedOperation {
-    /// Its kind.
     pub kind: OperationKind,
     /// True after the context-specific login of the user.
     pub authenticated: bool,

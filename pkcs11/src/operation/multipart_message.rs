@@ -32,7 +32,6 @@ impl GcmParameters {
 
 /// A message that consists of several parts. They are collected until the last one.
 pub(crate) struct MultipartMessage {
-    /// The operation.
     pub kind: OperationKind,
     /// For encryption: the parameters and the additional data.
     pub gcm: Option<(GcmParameters, Vec<u8>)>,

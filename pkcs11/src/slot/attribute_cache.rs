@@ -13,7 +13,6 @@ use std::time::Instant;
 /// Maximum number of cached records.
 const RECORDS_MAX: usize = 1024;
 
-/// The records of one slot.
 #[derive(Default)]
 pub(crate) struct AttributeCache(Mutex<Inner>);
 
@@ -94,7 +93,6 @@ impl AttributeCache {
         self.0.lock().last_change = Some(now);
     }
 
-    /// Removes a record.
     pub fn remove(&self, object: ObjectId) {
         self.0.lock().records.remove(&object);
     }

@@ -48,7 +48,6 @@ pub(crate) struct Slot {
     pub list_rsa_and_ec_only: bool,
     /// See [`GroupConfig::token_labels`].
     pub token_labels: Arc<BTreeMap<String, String>>,
-    /// The application's session objects.
     pub session_objects: SessionObjects,
     /// Additional state if this is the slot of a single member.
     pub member_slot: Option<MemberSlot>,
@@ -89,7 +88,6 @@ impl State {
     }
 }
 
-/// Information about the group.
 pub(crate) struct GroupInfo {
     /// The information as returned by a member, without the mechanisms.
     pub info: SlotInfo,
@@ -110,12 +108,10 @@ impl GroupInfo {
         Self { info, member_mechanisms: self.member_mechanisms.clone(), mechanisms: self.mechanisms.clone() }
     }
 
-    /// The token's label.
     pub fn label(&self) -> String {
         member_slot::label(&self.info)
     }
 
-    /// The token's serial number.
     pub fn serial(&self, partition: PartitionId) -> String {
         if partition.is_default() {
             member_slot::serial(&self.info)
@@ -124,7 +120,6 @@ impl GroupInfo {
         }
     }
 
-    /// One mechanism of the slot.
     pub fn mechanism(&self, number: u64) -> Option<&MechanismInfo> {
         self.mechanisms.binary_search_by_key(&number, |info| info.number).ok().map(|at| &self.mechanisms[at])
     }
@@ -142,7 +137,6 @@ impl Slot {
         }
     }
 
-    /// The slot of a single member.
     pub fn of_member(config: &MemberConfig) -> Self {
         Self {
             name: SlotName::Member,
@@ -195,7 +189,6 @@ impl Slot {
         self.client.role()
     }
 
-    /// C_Login.
     pub fn login(&self, role: Role, pin: &[u8]) -> Result<()> {
         run_blocking(self.client.log_in(self, role, pin))?;
         if self.client.ticket().is_none() {
@@ -221,17 +214,14 @@ impl Slot {
         Ok(())
     }
 
-    /// Ends the login, if there is one.
     pub fn clear_login(&self) {
         self.client.log_out(self);
     }
 
-    /// Sends a request to the group.
     pub fn request(&self, request: SlotRequest, class: CallClass) -> CallResult {
         run_blocking(self.client.call(self, class, || request.clone()))
     }
 
-    /// Sends a request that refers to keys.
     pub fn request_with_keys(
         &self,
         class: CallClass,

@@ -18,19 +18,15 @@ const SESSION_BIT: u64 = 1 << 63;
 /// C_Finalize.
 static LAST: AtomicU64 = AtomicU64::new(0);
 
-/// A session object.
 pub(crate) struct SessionObject {
-    /// Its handle in this application.
     pub handle: u64,
     /// The session that created it.
     pub owner: u64,
-    /// Its current content.
     content: RwLock<ObjectContent>,
     /// See [`Object::zero_iv_used`].
     zero_iv_used: Mutex<Arc<AtomicBool>>,
 }
 
-/// The content of a session object.
 #[derive(Clone)]
 pub(crate) struct ObjectContent {
     /// The readable attributes.
@@ -42,12 +38,10 @@ pub(crate) struct ObjectContent {
 }
 
 impl SessionObject {
-    /// The current content.
     pub fn content(&self) -> ObjectContent {
         self.content.read().clone()
     }
 
-    /// Replaces the content.
     pub fn replace(&self, content: ObjectContent) {
         *self.content.write() = content;
     }
@@ -61,12 +55,9 @@ impl SessionObject {
     }
 }
 
-/// The object of a handle.
 #[derive(Clone)]
 pub(crate) enum Object {
-    /// An object of the group.
     Replicated(ObjectId),
-    /// A session object.
     Session(Arc<SessionObject>),
 }
 
@@ -110,7 +101,6 @@ pub(crate) struct SessionObjects {
 }
 
 impl SessionObjects {
-    /// Adds an object, and returns its handle.
     pub fn insert(&self, owner: u64, content: ObjectContent) -> u64 {
         let handle = SESSION_BIT | (LAST.fetch_add(1, Ordering::Relaxed) + 1);
         let object =
@@ -154,12 +144,10 @@ impl SessionObjects {
         }
     }
 
-    /// Removes an object.
     pub fn remove(&self, handle: u64) {
         self.all.write().remove(&handle);
     }
 
-    /// Removes the objects of a session.
     pub fn remove_of_session(&self, owner: u64) {
         self.all.write().retain(|_, object| object.owner != owner);
     }

@@ -22,7 +22,6 @@ use std::sync::Arc;
 /// The key at the beginning of a record's body.
 const KEY_BYTES: usize = 16;
 
-/// The envelopes of a member.
 pub struct EnvelopeFiles {
     data_dir: Arc<DataDir>,
     dir: SegmentDir,

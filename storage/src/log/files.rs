@@ -16,7 +16,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Encoded entries with consecutive indexes.
 pub struct EncodedEntries {
     first: u64,
     bytes: Vec<u8>,
@@ -35,7 +34,6 @@ impl EncodedEntries {
         Ok(Self { first: entries.first().map_or(0, |entry| entry.log_id.index), bytes, lengths })
     }
 
-    /// The length of each record.
     pub fn lengths(&self) -> &[usize] {
         &self.lengths
     }

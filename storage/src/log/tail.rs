@@ -6,13 +6,11 @@ use std::collections::VecDeque;
 /// written to disk. The oldest ones are removed once they are on disk and the limit is reached.
 #[derive(Debug, Default)]
 pub struct LogTail {
-    /// The last purged entry.
     pub purged: Option<LogId>,
     /// Index of the first entry.
     pub first: u64,
     /// The last entry, or the last purged one if the log is empty.
     pub last: Option<LogId>,
-    /// The vote.
     pub vote: Option<Vote>,
     /// The last committed entry as reported by openraft.
     pub committed: Option<LogId>,

@@ -12,7 +12,6 @@ use std::os::unix::fs::FileExt;
 /// last entries is not mistaken for an interrupted write. It is updated before the log is purged or truncated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Watermarks {
-    /// The last purged entry.
     pub purged: Option<LogId>,
     /// The index of the first entry, or of the next one if the log is empty.
     pub first: u64,
@@ -35,7 +34,6 @@ pub struct WatermarksFile {
     durable_slot: u64,
 }
 
-/// Bytes of a slot.
 const SLOT_BYTES: usize = 4096;
 const LAZY_SLOT: u64 = 2;
 const SLOTS: u64 = 3;

@@ -21,20 +21,28 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Called once, when the operation is durable or has failed.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// An operation of the writer.
 pub enum Operation {
     /// Appends entries. `log_first` is the first index of the log.
-    Append { entries: EncodedEntries, log_first: u64, end: u64 },
-    /// Writes the vote.
+    Append {
+        entries: EncodedEntries,
+        log_first: u64,
+        end: u64,
+    },
     Vote(Vote),
     /// Removes all entries from `end`.
-    Truncate { end: u64 },
+    Truncate {
+        end: u64,
+    },
     /// Removes all entries up to this one.
-    Purge { upto: LogId },
+    Purge {
+        upto: LogId,
+    },
     /// Removes the purged entries that share a file with others.
     ErasePurged,
     /// Records up to which position the envelopes are synced, and up to which entry the log is committed.
-    EnvelopesSynced { end: u64 },
+    EnvelopesSynced {
+        end: u64,
+    },
 }
 
 impl Operation {
@@ -64,7 +72,6 @@ const PERMIT_BYTES: usize = 1024;
 const PERMITS: usize = QUEUE_MAX_BYTES / PERMIT_BYTES;
 
 impl LogWriter {
-    /// Starts the thread.
     pub fn start(worker: Worker) -> io::Result<Self> {
         let (jobs, queue) = channel();
         let thread =
@@ -72,7 +79,6 @@ impl LogWriter {
         Ok(Self { jobs: Some(jobs), queue_permits: Arc::new(Semaphore::new(PERMITS)), thread: Some(thread) })
     }
 
-    /// The approximate number of queued bytes.
     pub fn queued_bytes(&self) -> usize {
         (PERMITS - self.queue_permits.available_permits().min(PERMITS)) * PERMIT_BYTES
     }

@@ -19,11 +19,9 @@ use zeroize::Zeroizing;
 /// One live SMK generation, as it is delivered.
 #[derive(Clone)]
 pub struct GenerationSecrets {
-    /// Its number.
     pub generation: Generation,
     /// The SMK, wrapped by RSA-OAEP for the joining member's transport key.
     pub wrapped_smk: Vec<u8>,
-    /// The envelope key.
     pub envelope_key: EnvelopeKey,
     /// The SMK wrapped by itself. With it, the joining member's token proves that it received the right SMK.
     pub self_blob: Vec<u8>,
@@ -32,7 +30,6 @@ pub struct GenerationSecrets {
 /// All live generations, oldest first. Never printed.
 #[derive(Clone)]
 pub struct Secrets {
-    /// The generations.
     pub generations: Vec<GenerationSecrets>,
 }
 
@@ -80,7 +77,6 @@ impl Binding<'_> {
     }
 }
 
-/// The plaintext of a delivery.
 #[derive(Serialize, Deserialize)]
 struct DeliveryPlaintext {
     proof: [u8; 32],

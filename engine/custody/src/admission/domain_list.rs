@@ -52,7 +52,6 @@ pub struct DomainList {
 }
 
 impl DomainList {
-    /// The domain in the member's configuration.
     pub fn configured(&self) -> &Domain {
         &self.configured
     }
@@ -62,7 +61,6 @@ impl DomainList {
         std::iter::once(&self.configured).chain(&self.added)
     }
 
-    /// The domain with this name.
     pub fn get(&self, name: &str) -> Option<&Domain> {
         self.iter().find(|domain| domain.name() == name)
     }

@@ -40,14 +40,12 @@ pub enum InvitationError {
 /// Allows its holder to request admission once. The secret is printed only by [`Invitation::to_text`].
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Invitation {
-    /// The group.
     pub group: GroupId,
     /// The `host:port` and the TLS key of some members. Unlike the CA, their keys survive a rotation, and no removed
     /// member knows them.
     pub members: Vec<(String, Fingerprint)>,
     /// Its id, which is not secret.
     pub id: InviteId,
-    /// 32 random bytes.
     pub secret: Zeroizing<[u8; 32]>,
 }
 

@@ -20,7 +20,6 @@ pub struct Nonce(pub [u8; 32]);
 /// What the joining member claims to be. Its member record must contain the same keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinerIdentity {
-    /// The group that it wants to join.
     pub group: GroupId,
     /// Its token's transport key, SubjectPublicKeyInfo in DER.
     pub transport_key: Vec<u8>,
@@ -28,12 +27,9 @@ pub struct JoinerIdentity {
     pub tls: Fingerprint,
 }
 
-/// What the admitting member is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberIdentity {
-    /// Its group.
     pub group: GroupId,
-    /// Its id.
     pub member: MemberId,
     /// Its token's transport key, SubjectPublicKeyInfo in DER.
     pub transport_key: Vec<u8>,

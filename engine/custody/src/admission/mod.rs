@@ -62,7 +62,6 @@ pub enum HandshakeError {
     /// A field is empty or over its limit.
     #[error("a handshake message has {0} of a wrong length")]
     FieldLength(&'static str),
-    /// Another group.
     #[error("the other side belongs to another group: check the invitation and the address")]
     OtherGroup,
     /// The domains of the two sides have different names.
@@ -87,7 +86,6 @@ pub enum HandshakeError {
         "the two members have different cloning domains: copy domain.name and the domain's secret from a member of the group"
     )]
     NotProved,
-    /// The delivery cannot be decrypted.
     #[error(
         "the delivered keys cannot be decrypted: they were altered, or encrypted for another member or by \
          one without the cloning domain"

@@ -72,7 +72,6 @@ pub struct Header {
 /// What the signer of a file says about it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Origin {
-    /// What it contains.
     pub summary: BackupSummary,
     /// The number of records before the signature.
     pub records: usize,
@@ -86,7 +85,6 @@ impl Header {
         self.file_keys.iter().map(|(key, _)| key.clone()).collect()
     }
 
-    /// Reads the beginning of a file.
     pub fn read(file: &mut impl Read) -> Result<Self, BackupError> {
         let mut magic = [0; MAGIC.len()];
         read_exact(file, &mut magic)?;
@@ -128,7 +126,6 @@ pub(super) struct Manifest {
     pub proofs: BTreeMap<Generation, [u8; 32]>,
 }
 
-/// The key of one file.
 pub(super) struct FileKey(pub EnvelopeKey);
 
 impl FileKey {

@@ -51,12 +51,10 @@ impl<F: Read + Seek> BackupReader<F> {
         &self.header
     }
 
-    /// What it contains.
     pub fn summary(&self) -> BackupSummary {
         self.manifest.summary
     }
 
-    /// The replicated state.
     pub fn checkpoint(&self) -> &Checkpoint {
         &self.checkpoint
     }

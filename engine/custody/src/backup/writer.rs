@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-/// A backup of one checkpoint.
 pub struct BackupWriter {
     header: Header,
     signer: Option<Arc<dyn Signer>>,

@@ -24,7 +24,6 @@ impl EnvelopeKey {
         Self(Arc::new((Zeroizing::new(bytes), Aes256Gcm::new((&bytes).into()))))
     }
 
-    /// A new random key.
     pub fn generate() -> Result<Self, getrandom::Error> {
         let mut bytes = Zeroizing::new([0; 32]);
         getrandom::fill(bytes.as_mut_slice())?;

@@ -23,9 +23,7 @@ pub enum EnvelopeError {
     TooLong {
         /// The part that is too long.
         what: &'static str,
-        /// Its length.
         len: usize,
-        /// The limit.
         limit: usize,
     },
     /// A template attribute contains another template.

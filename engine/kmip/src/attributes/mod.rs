@@ -84,7 +84,6 @@ pub(crate) fn read_named(attribute: &Item) -> Result<Item> {
     Ok(tag.with(value.value.clone()))
 }
 
-/// The name of an attribute in KMIP 1.
 pub(crate) fn name(attribute: &Item) -> String {
     match attribute.tag {
         Tag::ATTRIBUTE => vendor_name(attribute),

@@ -211,7 +211,6 @@ fn parameter(tag: Tag, bytes: &[u8]) -> Result<Vec<u8>> {
     Ok(bytes.to_vec())
 }
 
-/// How a MAC is computed.
 pub(crate) enum Mac {
     InToken(Mechanism),
     HmacWithAesKey(&'static Hash),

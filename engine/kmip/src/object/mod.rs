@@ -143,13 +143,11 @@ impl Object {
         Some([(A::CLASS, V::Number(other.number())), (A::PUBLIC_KEY_INFO, public)].into())
     }
 
-    /// Its key type.
     pub fn algorithm(&self) -> Result<KeyAlgorithm> {
         let no_key = || Reason::InvalidObjectType.because(format!("object {} is not a key", self.row.object));
         self.row.algorithm.ok_or_else(no_key)
     }
 
-    /// Its Cryptographic Algorithm.
     pub fn algorithm_number(&self) -> Option<u32> {
         let stored = self.stored.get(Tag::CRYPTOGRAPHIC_ALGORITHM).and_then(|item| item.enumeration().ok());
         self.row.algorithm.and_then(|algorithm| stored.or(algorithm::number(algorithm)))
@@ -185,7 +183,6 @@ pub(crate) fn object_type(class: ObjectClass) -> Item {
     Tag::OBJECT_TYPE.enumeration(describe(class).0)
 }
 
-/// The class of an Object Type.
 pub(crate) fn class_of_type(object_type: &Item) -> Result<ObjectClass> {
     Ok(read_type(object_type)?.0)
 }

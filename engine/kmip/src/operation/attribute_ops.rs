@@ -136,7 +136,6 @@ impl Call<'_> {
         Ok(self.other_half(key).await?.map(|id| link(link_type, id)))
     }
 
-    /// The other key of a pair.
     pub async fn other_half(&self, key: &Object) -> Result<Option<ObjectId>> {
         let Some(template) = key.other_half_template() else { return Ok(None) };
         let half = match self.objects.find(&template, None).await?.0[..] {

@@ -50,7 +50,6 @@ impl IndexEntry {
         Some((Self { stored, owner: owner.into() }, terms))
     }
 
-    /// The outline of the object with this entry.
     pub fn outline(&self, traits: &ObjectFlags, label: &str) -> AttributeRecord {
         let flags =
             FLAGS.into_iter().filter(|flag| traits.flags.is_set(*flag)).map(|flag| (flag, V::Bool(true)));

@@ -16,33 +16,25 @@ pub const HEADER_BYTES: usize = 8;
 const ALIGNMENT_BYTES: usize = 8;
 const STRUCTURE: u8 = 1;
 
-/// A tagged value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
-    /// What it means.
     pub tag: Tag,
-    /// Its value.
     pub value: Value,
 }
 
-/// The types of values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// Further items.
     Structure(Vec<Item>),
     /// A number or a bit mask.
     Integer(i32),
-    /// A long number.
     LongInteger(i64),
     /// A number in two's complement, in a multiple of eight bytes.
     BigInteger(SecretBytes),
     /// One of the constants that the tag has.
     Enumeration(u32),
-    /// True or false.
     Boolean(bool),
     /// UTF-8.
     Text(SecretBytes),
-    /// A byte string.
     Bytes(SecretBytes),
     /// Seconds since 1970.
     DateTime(i64),
@@ -76,42 +68,34 @@ pub enum DecodeError {
 }
 
 impl Tag {
-    /// A structure with this tag.
     pub fn structure(self, items: impl IntoIterator<Item = Item>) -> Item {
         self.with(Value::Structure(items.into_iter().collect()))
     }
 
-    /// An integer with this tag.
     pub fn integer(self, number: i32) -> Item {
         self.with(Value::Integer(number))
     }
 
-    /// An enumeration with this tag.
     pub fn enumeration(self, number: u32) -> Item {
         self.with(Value::Enumeration(number))
     }
 
-    /// A boolean with this tag.
     pub fn boolean(self, flag: bool) -> Item {
         self.with(Value::Boolean(flag))
     }
 
-    /// A date with this tag.
     pub fn date(self, seconds: i64) -> Item {
         self.with(Value::DateTime(seconds))
     }
 
-    /// A text with this tag.
     pub fn text(self, text: &str) -> Item {
         self.with(Value::Text(secret(text.as_bytes())))
     }
 
-    /// A byte string with this tag.
     pub fn bytes(self, bytes: &[u8]) -> Item {
         self.with(Value::Bytes(secret(bytes)))
     }
 
-    /// Any value with this tag.
     pub fn with(self, value: Value) -> Item {
         Item { tag: self, value }
     }
@@ -187,7 +171,6 @@ fn decode_primitive(kind: u8, content: &[u8]) -> Option<Value> {
     })
 }
 
-/// Writes a sequence of items.
 pub fn encode(items: &[Item]) -> Zeroizing<Vec<u8>> {
     // A buffer that grows would leave copies that are not wiped.
     let mut out = Zeroizing::new(Vec::with_capacity(items.iter().map(Item::encoded_bytes).sum()));

@@ -21,7 +21,6 @@ macro_rules! tags {
 }
 
 impl Tag {
-    /// The tag with this name in the specification.
     pub(crate) fn of_name(name: &str) -> Option<Self> {
         NAMES.iter().find(|(_, known)| *known == name).map(|(tag, _)| *tag)
     }

@@ -53,7 +53,6 @@ impl State {
         self.objects.values().filter(|object| !matches!(object.phase, Phase::Deleting(_)))
     }
 
-    /// True if this request has created objects.
     pub fn has_created(&self, id: RequestId) -> bool {
         matches!(self.requests.get(id), Some(Outcome::Creating(_) | Outcome::Created(_)))
     }

@@ -34,12 +34,10 @@ pub(crate) fn unless_deleted<T>(result: io::Result<T>) -> io::Result<Option<T>> 
     }
 }
 
-/// One file of an audit log.
 #[derive(Clone, Debug)]
 pub struct AuditFile {
     /// The number of its first record, according to its name.
     pub first: u64,
-    /// Its path.
     pub path: PathBuf,
     /// For a copy: the part of an open file that has its content. The path is then only a name for messages.
     pub(crate) copy: Option<(Arc<File>, Range<u64>)>,

@@ -45,7 +45,6 @@ pub struct Gap {
     pub member: Option<MemberId>,
     /// None if it lasts.
     pub until_ms: Option<u64>,
-    /// Why.
     pub kind: GapKind,
     /// None if they can be of any share.
     pub share: Option<String>,

@@ -11,12 +11,10 @@ use std::path::{Path, PathBuf};
 pub struct HeadFile(PathBuf);
 
 impl HeadFile {
-    /// The file in a data directory.
     pub fn new(data: &Path) -> Self {
         Self(data.join("audit-heads"))
     }
 
-    /// What is held for a member.
     pub fn get(&self, member: MemberId) -> Result<HeldAuditHeads, AtomicFileError> {
         Ok(self.read()?.remove(&member).unwrap_or_default())
     }

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-/// A line as it is stored.
 pub struct Line {
     /// Its bytes, with the line break.
     pub bytes: Vec<u8>,

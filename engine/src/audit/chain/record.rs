@@ -35,7 +35,6 @@ pub enum Class {
 pub enum Outcome {
     /// It is about to be executed. A later record with the same `request` has the result.
     Requested,
-    /// It succeeded.
     #[default]
     Ok,
     /// It was refused, as it would be at every member.
@@ -59,7 +58,6 @@ pub struct Record {
     pub who: String,
     /// What was done.
     pub action: String,
-    /// How it ended.
     pub outcome: Outcome,
     /// Equal in the two records of a change. Counts from the member's start.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -130,7 +128,6 @@ impl Record {
         serde_json::from_slice(line).ok()
     }
 
-    /// Adds to its detail.
     #[must_use]
     pub fn with_detail(mut self, detail: impl Display) -> Self {
         self.add_detail(detail);

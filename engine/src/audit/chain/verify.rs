@@ -13,12 +13,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-/// The result of a check.
 #[derive(Debug, Default)]
 pub struct Verification {
     /// The number of the first record. None if there is no record.
     pub first: Option<u64>,
-    /// The number of the last record.
     pub last: u64,
     /// Its hash.
     pub hash: [u8; 32],

@@ -128,7 +128,6 @@ pub fn first_disclosed_name(answer: &Answer) -> Option<String> {
     }
 }
 
-/// Describes an application's call to a slot.
 pub fn describe_call(call: &SlotCall, uses: bool) -> Description {
     let (class, record) = describe_slot_request(&call.request, uses)?;
     Some((

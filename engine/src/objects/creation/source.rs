@@ -14,26 +14,57 @@ use zeroize::Zeroizing;
 /// How objects are created, after their templates were checked.
 pub(crate) enum ObjectSource {
     /// The token generates a secret key.
-    Key { plan: KeyPlan, mechanism: u64 },
+    Key {
+        plan: KeyPlan,
+        mechanism: u64,
+    },
     /// The token generates a key pair.
-    Pair { plan: PairPlan, mechanism: u64 },
+    Pair {
+        plan: PairPlan,
+        mechanism: u64,
+    },
     /// The token imports a value.
-    Value { plan: KeyPlan, value: Zeroizing<Vec<u8>> },
+    Value {
+        plan: KeyPlan,
+        value: Zeroizing<Vec<u8>>,
+    },
     /// An object without a key, or a copy of a key that is wrapped under `generation`.
-    Record { generation: Option<Generation>, content: Box<EnvelopeContent> },
+    Record {
+        generation: Option<Generation>,
+        content: Box<EnvelopeContent>,
+    },
     /// The token unwraps it with a key of the application.
-    Unwrapped { plan: ImportPlan, mechanism: Mechanism, unwrapping: UsedKey, wrapped: Vec<u8> },
+    Unwrapped {
+        plan: ImportPlan,
+        mechanism: Mechanism,
+        unwrapping: UsedKey,
+        wrapped: Vec<u8>,
+    },
     /// The token derives it from a key of the application.
-    Derived { plan: ImportPlan, mechanism: Mechanism, base: UsedKey, provenance: Provenance },
+    Derived {
+        plan: ImportPlan,
+        mechanism: Mechanism,
+        base: UsedKey,
+        provenance: Provenance,
+    },
     /// The token derives the value of a data object from a key of the application.
-    DerivedData { record: AttributeRecord, length: Option<u64>, mechanism: Mechanism, base: UsedKey },
+    DerivedData {
+        record: AttributeRecord,
+        length: Option<u64>,
+        mechanism: Mechanism,
+        base: UsedKey,
+    },
     /// The token decapsulates it from a ciphertext, or encapsulates it if there is none.
-    Encapsulated { plan: ImportPlan, mechanism: Mechanism, key: UsedKey, ciphertext: Option<Vec<u8>> },
+    Encapsulated {
+        plan: ImportPlan,
+        mechanism: Mechanism,
+        key: UsedKey,
+        ciphertext: Option<Vec<u8>>,
+    },
     /// The token of another member or group has created them. They are wrapped under this generation.
     Delegated(Vec<(Generation, EnvelopeContent)>),
     /// Deleted objects that are restored.
     Kept(Vec<(ContentKey, EnvelopeContent)>),
-    /// Several of the above.
     Batch(Vec<PartSource>),
 }
 
@@ -68,7 +99,6 @@ impl ObjectSource {
         }
     }
 
-    /// The number of created objects.
     pub(crate) fn count(&self) -> u64 {
         match self {
             Self::Pair { .. } => 2,

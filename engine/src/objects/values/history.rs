@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// A change of a value.
 #[derive(Clone)]
 pub(super) struct Event {
     pub index: LogIndex,

@@ -15,7 +15,6 @@ fn data_of(record: &AttributeRecord) -> SecretBytes {
     SecretBytes(record.bytes(A::VALUE).to_vec().into())
 }
 
-/// A value for an answer.
 pub(super) fn value_of(state: &State, holder: &Holder, record: &AttributeRecord) -> Value {
     Value { revision: state.revision_at(holder.object.index), object: holder.id(), data: data_of(record) }
 }

@@ -7,7 +7,6 @@ use std::fmt;
 /// How a step ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It works.
     Ok,
     /// It does not work, or only in part, but the token can be a member without it.
     Limited,
@@ -15,7 +14,6 @@ pub enum Verdict {
     Failed,
 }
 
-/// A call that the token refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefusedCall {
     /// The PKCS#11 function.
@@ -33,7 +31,6 @@ pub struct RefusedCall {
 pub struct Finding {
     /// What was tried.
     pub step: String,
-    /// How it ended.
     pub verdict: Verdict,
     /// What was found, or what went wrong, including the refused call.
     pub detail: String,
@@ -44,7 +41,6 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// A step that works.
     pub fn ok(step: impl Into<String>, detail: impl Into<String>) -> Self {
         let (step, detail) = (step.into(), detail.into());
         Self { step, verdict: Verdict::Ok, detail, call: None, remedy: String::new() }

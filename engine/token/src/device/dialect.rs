@@ -300,7 +300,6 @@ const NAMES: [(Adaptation, &str); 14] = [
 ];
 
 impl Adaptation {
-    /// All that exist.
     pub fn all() -> impl Iterator<Item = Self> {
         NAMES.into_iter().map(|(adaptation, _)| adaptation).chain(OPTIONAL.map(Self::Omit))
     }

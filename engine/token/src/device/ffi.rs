@@ -29,7 +29,6 @@ const OUTPUT_OVERHEAD_BYTES: usize = 4096;
 const ATTRIBUTE_MAX_BYTES: usize = 8192;
 /// Maximum length of CKA_EC_POINT. P-521 needs 136 bytes.
 const POINT_MAX_BYTES: usize = 512;
-/// Maximum length of a digest.
 const DIGEST_MAX_BYTES: usize = 64;
 /// Handles that are requested by one C_FindObjects.
 const FIND_BATCH: usize = 512;
@@ -171,7 +170,6 @@ impl Module {
         Ok(slots)
     }
 
-    /// CK_TOKEN_INFO.
     pub fn token_info(&self, slot: u64) -> CallResult<TokenInfo> {
         // SAFETY: a structure of integers and byte arrays, for which all zeros is a valid value.
         let mut info: CK_TOKEN_INFO = unsafe { std::mem::zeroed() };
@@ -202,7 +200,6 @@ impl Module {
         numbers.into_iter().filter_map(|number| info(number).transpose()).collect()
     }
 
-    /// C_InitToken.
     pub fn init_token(&self, slot: u64, so_pin: &str, label: &str) -> CallResult<()> {
         let mut padded = [b' '; 32];
         for (target, byte) in padded.iter_mut().zip(label.bytes()) {
@@ -249,7 +246,6 @@ impl Drop for Session {
     }
 }
 
-/// The role of a login.
 #[derive(Clone, Copy)]
 pub(crate) enum User {
     SecurityOfficer,
@@ -278,24 +274,20 @@ impl Session {
         call!(self.module, C_Login(self.handle, user, pointer, length))
     }
 
-    /// C_Logout.
     pub fn logout(&self) -> CallResult<()> {
         call!(self.module, C_Logout(self.handle))
     }
 
-    /// C_SetPIN.
     pub fn set_pin(&self, old: &str, new: &str) -> CallResult<()> {
         let [old, new] = [old, new].map(|pin| (pin.as_ptr().cast_mut(), length(pin.as_bytes())));
         call!(self.module, C_SetPIN(self.handle, old.0, old.1, new.0, new.1))
     }
 
-    /// C_InitPIN.
     pub fn init_pin(&self, pin: &str) -> CallResult<()> {
         let pin = pin.as_bytes();
         call!(self.module, C_InitPIN(self.handle, pin.as_ptr().cast_mut(), length(pin)))
     }
 
-    /// C_GenerateKey.
     pub fn generate(&self, mechanism: &Mechanism, template: &Template) -> CallResult<Handle> {
         let (mut mechanism, mut template) = (RawMechanism::new(mechanism), RawTemplate::new(template));
         let mut key = 0;
@@ -331,7 +323,6 @@ impl Session {
         Ok((public_key, private_key))
     }
 
-    /// C_CreateObject.
     pub fn create(&self, template: &Template) -> CallResult<Handle> {
         let mut template = RawTemplate::new(template);
         let (list, count) = template.parts();
@@ -340,7 +331,6 @@ impl Session {
         Ok(object)
     }
 
-    /// C_CopyObject.
     pub fn copy(&self, object: Handle, template: &Template) -> CallResult<Handle> {
         let mut template = RawTemplate::new(template);
         let ((list, count), mut copy) = (template.parts(), 0);
@@ -362,7 +352,6 @@ impl Session {
         Ok(out)
     }
 
-    /// C_UnwrapKey.
     pub fn unwrap(
         &self,
         mechanism: &Mechanism,
@@ -389,7 +378,6 @@ impl Session {
         Ok(key)
     }
 
-    /// C_DeriveKey.
     pub fn derive(&self, mechanism: &Mechanism, base: Handle, template: &Template) -> CallResult<Handle> {
         let (mut mechanism, mut template) = (RawMechanism::new(mechanism), RawTemplate::new(template));
         let (list, count) = template.parts();
@@ -417,7 +405,6 @@ impl Session {
         Ok((key, out))
     }
 
-    /// C_DecapsulateKey.
     pub fn decapsulate(
         &self,
         mechanism: &Mechanism,
@@ -435,7 +422,6 @@ impl Session {
         Ok(key)
     }
 
-    /// C_GenerateRandom.
     pub fn random(&self, bytes: usize) -> CallResult<Zeroizing<Vec<u8>>> {
         let mut out = Zeroizing::new(vec![0; bytes]);
         let count = length(&out);
@@ -455,7 +441,6 @@ impl Session {
         Ok(out)
     }
 
-    /// C_DestroyObject.
     pub fn destroy(&self, object: Handle) -> CallResult<()> {
         call!(self.module, C_DestroyObject(self.handle, object))
     }

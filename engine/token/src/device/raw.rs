@@ -18,7 +18,6 @@ use std::ffi::c_void;
 use std::ptr::null_mut;
 use zeroize::Zeroizing;
 
-/// A length as a C type.
 pub(crate) fn length(bytes: &[u8]) -> CK_ULONG {
     bytes.len() as CK_ULONG
 }

@@ -48,7 +48,6 @@ impl Device {
     }
 }
 
-/// What a session is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     /// It lasts as long as the token is open.
@@ -110,7 +109,6 @@ impl Session {
         self.device.dialect.read().oaep_hash
     }
 
-    /// C_GenerateKey.
     pub fn generate(&self, mechanism: &Mechanism, template: &Template) -> Result<Handle> {
         self.make_one(Creation::Generate, Some(mechanism), template, |_, t| self.raw().generate(mechanism, t))
     }
@@ -128,12 +126,10 @@ impl Session {
         self.make(Creation::Generate, Some(mechanism), [public, private], function).map(Into::into)
     }
 
-    /// C_CreateObject.
     pub fn create(&self, template: &Template) -> Result<Handle> {
         self.make_one(Creation::Create, None, template, |_, template| self.raw().create(template))
     }
 
-    /// C_UnwrapKey.
     pub fn unwrap(
         &self,
         mechanism: &Mechanism,
@@ -153,7 +149,6 @@ impl Session {
         self.oaep_hash().or_other(|hash| self.unwrap(&hash.mechanism(), key, wrapped, template))
     }
 
-    /// C_DeriveKey.
     pub fn derive(&self, mechanism: &Mechanism, base: Handle, template: &Template) -> Result<Handle> {
         self.make_one(Creation::Derive, Some(mechanism), template, |form, template| {
             self.raw().derive(&adapt_mechanism(form, mechanism), base, template)
@@ -176,7 +171,6 @@ impl Session {
         Ok((secret, last.into_inner()))
     }
 
-    /// C_DecapsulateKey.
     pub fn decapsulate(
         &self,
         mechanism: &Mechanism,
@@ -189,7 +183,6 @@ impl Session {
         })
     }
 
-    /// C_WrapKey.
     pub fn wrap(&self, mechanism: &Mechanism, wrapping: Handle, key: Handle) -> CallResult<Vec<u8>> {
         self.raw()
             .wrap(mechanism, wrapping, key)

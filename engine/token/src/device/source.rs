@@ -12,7 +12,6 @@ pub enum ModuleSource {
         /// The directory, which contains one token.
         dir: PathBuf,
     },
-    /// A vendor's library.
     Library {
         /// The shared object.
         path: PathBuf,

@@ -13,19 +13,14 @@ pub(crate) const PUBLIC_SUFFIX: &str = "-public";
 /// The purpose of an object in a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tag {
-    /// A key of a group.
     Key(GroupId, ContentKey),
     /// The SMK of a group. In a restored group without an SMK, the recovery key in its place.
     Smk(GroupId, Generation),
-    /// A locked SMK of a group.
     LockedSmk(GroupId, LockedSmkId),
     /// Both halves of this member's cloning key for a group.
     Cloning(GroupId),
-    /// This member's transport key.
     Transport,
-    /// This member's unlock key.
     Unlock,
-    /// The key for health checks.
     HealthCheck,
 }
 

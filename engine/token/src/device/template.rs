@@ -25,7 +25,6 @@ pub(crate) struct Template {
 }
 
 impl Template {
-    /// Adds an attribute, or changes its value.
     pub fn set(mut self, attribute: A, value: AttributeValue) -> Self {
         match self.list.iter().position(|(other, _)| [attribute, A::MODIFIABLE].contains(other)) {
             Some(at) if self.list[at].0 == attribute => self.list[at].1 = value,

@@ -7,7 +7,6 @@ use crate::{Result, TokenError};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V};
 use keyraft_core::events::Event;
 
-/// The objects of one rehearsal.
 pub(crate) struct Throwaway {
     /// The CKA_LABEL of all that have a tag.
     label: String,

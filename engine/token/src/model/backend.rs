@@ -14,17 +14,13 @@ pub(in super::super) use ffi::{Handle, Operation, TokenInfo, User};
 
 /// Like the type in `ffi`.
 pub(in super::super) enum Module {
-    /// A loaded library.
     Library(ffi::Module),
-    /// A simulated token.
     Model(ModelModule),
 }
 
 /// Like the type in `ffi`.
 pub(in super::super) enum Session {
-    /// A session of a loaded library.
     Library(ffi::Session),
-    /// A session of a simulated token.
     Model(ModelSession),
 }
 

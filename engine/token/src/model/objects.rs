@@ -90,7 +90,6 @@ fn is(attributes: &Attributes, class: ObjectClass, key_type: u64) -> bool {
         && attributes.get(&A::KEY_TYPE) == Some(&V::Number(key_type))
 }
 
-/// The objects and the sessions.
 #[derive(Clone, Default)]
 pub(super) struct Objects {
     table: BTreeMap<Handle, Object>,
@@ -136,14 +135,12 @@ impl Objects {
         self.next
     }
 
-    /// C_OpenSession.
     pub fn open(&mut self) -> u64 {
         let session = self.next_handle();
         self.sessions.insert(session);
         session
     }
 
-    /// C_CloseSession.
     pub fn close(&mut self, session: u64) {
         self.sessions.remove(&session);
         self.table.retain(|_, object| object.owner != Some(session));
@@ -211,7 +208,6 @@ impl Objects {
         Ok(self.insert(session, attributes, value))
     }
 
-    /// C_GenerateKey.
     pub fn generate(
         &mut self,
         session: u64,
@@ -376,7 +372,6 @@ impl Objects {
         self.insert_key(session, attributes, value, CKR_WRAPPED_KEY_LEN_RANGE)
     }
 
-    /// C_DestroyObject.
     pub fn destroy(&mut self, object: Handle) -> Result<(), CK_RV> {
         let destroyed = self.table.remove(&object).ok_or(CKR_OBJECT_HANDLE_INVALID)?;
         if !self.unreported.remove(&object) {
@@ -385,7 +380,6 @@ impl Objects {
         Ok(())
     }
 
-    /// C_GetAttributeValue.
     pub fn read(&self, object: Handle, attribute: A) -> Result<Zeroizing<Vec<u8>>, CK_RV> {
         let object = self.table.get(&object).ok_or(CKR_OBJECT_HANDLE_INVALID)?;
         if attribute == A::VALUE && !object.value.is_empty() {
@@ -469,7 +463,6 @@ impl Objects {
         }
     }
 
-    /// C_Verify.
     pub fn verify(
         &self,
         mechanism: &Mechanism,
@@ -489,7 +482,6 @@ impl Objects {
     }
 }
 
-/// Random bytes.
 pub(super) fn random(bytes: usize) -> Result<Zeroizing<Vec<u8>>, CK_RV> {
     let mut out = Zeroizing::new(vec![0; bytes]);
     getrandom::fill(&mut out).map_err(|_| CKR_FUNCTION_FAILED)?;

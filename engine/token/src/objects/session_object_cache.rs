@@ -12,7 +12,6 @@ use keyraft_core::domain::{
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// A key for an operation.
 #[derive(Clone, Debug)]
 pub enum UsedKey {
     /// A private or secret key of the group.
@@ -20,7 +19,6 @@ pub enum UsedKey {
     /// An application's session object. Its name always refers to the same content: a changed object gets a
     /// new name.
     Session {
-        /// Its name.
         name: SessionObjectId,
         /// The object, and the generation of the SMK that wrapped it. Needed if the token does not have it.
         content: Option<(Generation, Arc<EnvelopeContent>)>,

@@ -61,7 +61,6 @@ impl RsaAesWrap {
 }
 
 impl TokenInner {
-    /// C_WrapKey.
     pub fn wrap_key(
         &self,
         session: &Session,
@@ -105,7 +104,6 @@ impl TokenInner {
         })
     }
 
-    /// C_UnwrapKey.
     pub fn unwrap_for_application(
         &self,
         session: &Session,

@@ -34,10 +34,8 @@ impl TokenRole {
     }
 }
 
-/// The result of a rehearsal.
 #[derive(Clone, Debug)]
 pub struct Suitability {
-    /// The token.
     pub identity: TokenIdentity,
     /// What it can be used for.
     pub role: TokenRole,

@@ -6,7 +6,6 @@ use keyraft_core::clock::Clock;
 use parking_lot::Mutex;
 use std::time::Duration;
 
-/// Follows a rehearsal.
 pub trait Observer {
     /// Receives each step when it ends.
     fn report(&self, finding: Finding);

@@ -12,7 +12,6 @@ use tokio::sync::{Notify, watch};
 pub(crate) enum Work {
     /// An operation with a key, or anything that is as fast.
     Use,
-    /// A health check.
     HealthCheck,
     /// Creating or deleting one object.
     Write,
@@ -73,7 +72,6 @@ struct Inner {
     last_progress: (u64, Option<Instant>),
 }
 
-/// The calls in progress at a token.
 #[derive(Default)]
 pub(crate) struct RunningCalls {
     pub timeouts: TokenTimeouts,

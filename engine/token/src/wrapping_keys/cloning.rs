@@ -77,7 +77,6 @@ impl TokenInner {
         self.wrap_object_key(session, object_key, cloned.wrapped, recipients)
     }
 
-    /// Unwraps a cloned key with a template.
     pub fn unwrap_clone(
         &self,
         session: &Session,

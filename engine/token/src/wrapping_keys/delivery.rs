@@ -47,7 +47,6 @@ pub struct Delivery {
 #[derive(Clone, Debug)]
 struct OneTimeKey(Arc<Mutex<Option<Handle>>>);
 
-/// A key that is wrapped for a delivery.
 pub(crate) struct Delivered {
     private: OneTimeKey,
     wrapped: Vec<u8>,

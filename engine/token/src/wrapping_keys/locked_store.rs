@@ -149,7 +149,6 @@ impl Token {
 
 /// Callers hold the exclusive lock.
 impl TokenInner {
-    /// The handle for wrapping and unwrapping.
     pub fn locked_smk(&self, id: LockedSmkId) -> Result<Handle> {
         if let Some(copy) = self.locked_copy(id) {
             return Ok(copy);

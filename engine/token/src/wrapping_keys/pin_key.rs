@@ -31,7 +31,6 @@ pub type SealedSecret = (u64, Vec<u8>, Vec<u8>, Vec<u8>);
 /// Why a device did not seal or unseal.
 #[derive(Debug, thiserror::Error)]
 pub enum PinKeyError {
-    /// A call failed.
     #[error(transparent)]
     Token(#[from] TokenError),
     /// The library lists only the tokens with these labels.
@@ -59,7 +58,6 @@ impl Drop for InitializedModule {
 
 /// The device of a [`KeyUri`]. All methods block.
 pub struct PinKeyDevice {
-    /// Its token.
     pub identity: TokenIdentity,
     uri: KeyUri,
     slot: u64,

@@ -65,7 +65,6 @@ impl TokenInner {
         Ok(private)
     }
 
-    /// Generates the SMK of a new generation.
     pub fn create_smk(
         &self,
         session: &Session,

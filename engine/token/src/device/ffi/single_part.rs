@@ -104,7 +104,6 @@ impl Session {
         Ok(out)
     }
 
-    /// C_VerifyInit and C_Verify.
     pub fn verify(
         &self,
         mechanism: &Mechanism,
