@@ -1,8 +1,7 @@
 //! The rate of signatures through the module with and without recorded uses, in alternating rounds.
 
-use crate::members::Group;
+use crate::members::{Group, PIN};
 use crate::shares::{Task, run_measurement};
-use crate::slot::PIN;
 use crate::table::{self, print_progress};
 use crate::{Options, load};
 use keyraft_node::exit::CommandError;

@@ -4,8 +4,7 @@
 
 use crate::goals::{Goal, Limit};
 use crate::load::median;
-use crate::members::{Group, TempDirectory, write_private};
-use crate::slot::PIN;
+use crate::members::{Group, PIN, TempDirectory, write_private};
 use crate::table::{self, print_progress};
 use crate::{Options, programs};
 use keyraft_core::clock::Clock;

@@ -1,7 +1,7 @@
 //! A group of members, which are processes of the program `keyraft`.
 
 use crate::table::print_progress;
-use crate::{Options, programs, slot};
+use crate::{Options, programs};
 use keyraft_client::objects::NewObject;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{AttributeType, AttributeValue, Curve, KeyAlgorithm, ObjectClass, ObjectId};
@@ -18,6 +18,8 @@ use std::process::{Child, Command};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+/// The user's PIN of the token and of the group.
+pub const PIN: &str = "1234";
 /// The timeout of one step.
 pub const STEP_LIMIT: Duration = Duration::from_secs(600);
 /// Interval in which conditions are checked.
@@ -347,7 +349,7 @@ impl Group {
 
     /// Sets the user's PIN, and adds a client that connects over TLS. Returns the path of its configuration.
     pub async fn add_application(&self) -> Result<PathBuf, CommandError> {
-        self.set_pin(0, slot::PIN).await?;
+        self.set_pin(0, PIN).await?;
         let folder = self.home(0).join("application");
         self.run(0, &["client", "add", "application", "--out", &folder.display().to_string()]).await?;
         Ok(folder.join("client.toml"))

@@ -2,8 +2,8 @@
 
 use crate::goals::{Goal, Limit};
 use crate::load::Round;
-use crate::members::{Group, Process, write_private};
-use crate::slot::{PIN, log_in};
+use crate::members::{Group, PIN, Process, write_private};
+use crate::slot::log_in;
 use crate::table::{self, print_progress};
 use crate::{Options, programs};
 use cryptoki::mechanism::Mechanism;

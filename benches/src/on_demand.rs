@@ -1,9 +1,8 @@
 //! The rate of signatures with one hot key, at a member whose keys are all resident and at one with residency
 //! "on-demand", in alternating rounds. A second caller may use cold keys, each of which that member has to import.
 
-use crate::members::{Group, P256, STEP_LIMIT};
+use crate::members::{Group, P256, PIN, STEP_LIMIT};
 use crate::shares::{Task, run_measurement};
-use crate::slot::PIN;
 use crate::table::{self, print_progress};
 use crate::{Options, load};
 use cryptoki::mechanism::MechanismType;

@@ -1,8 +1,7 @@
 //! The size of the members' data directories while one value is overwritten, compared with the bound in the manual.
 
 use crate::goals::{Goal, Limit};
-use crate::members::Group;
-use crate::slot::PIN;
+use crate::members::{Group, PIN};
 use crate::table::{self, print_progress};
 use crate::{Options, load};
 use keyraft::ConnectOptions;

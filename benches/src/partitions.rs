@@ -2,8 +2,7 @@
 //! rounds alternate, and ratios are taken within a round, so that a busy machine slows both sides alike.
 
 use crate::goals::{Goal, Limit};
-use crate::members::{Group, P256, STEP_LIMIT, write_private};
-use crate::slot::PIN;
+use crate::members::{Group, P256, PIN, STEP_LIMIT, write_private};
 use crate::table::{self, print_progress};
 use crate::{Options, load, programs};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};

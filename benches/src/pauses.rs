@@ -5,9 +5,8 @@
 use crate::Options;
 use crate::goals::{Goal, Limit};
 use crate::load::median;
-use crate::members::Group;
+use crate::members::{Group, PIN};
 use crate::shares::{Measurement, Task, run_measurement};
-use crate::slot::PIN;
 use crate::table::{self, print_progress};
 use keyraft_node::exit::CommandError;
 use std::sync::Arc;

@@ -3,8 +3,7 @@
 
 use crate::goals::{Goal, Limit};
 use crate::load::{self, Round};
-use crate::members::{Group, P256, STEP_LIMIT, write_private};
-use crate::slot::PIN;
+use crate::members::{Group, P256, PIN, STEP_LIMIT, write_private};
 use crate::table::{self, print_progress};
 use crate::{Options, programs};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};

@@ -1,9 +1,8 @@
 //! The rate of signatures through the module with and without a scrub in the background, in alternating rounds.
 
 use crate::goals::{Goal, Limit};
-use crate::members::{Group, KeyCreator};
+use crate::members::{Group, KeyCreator, PIN};
 use crate::shares::{Task, run_measurement};
-use crate::slot::PIN;
 use crate::table::{self, print_progress};
 use crate::{Options, load};
 use keyraft_node::exit::CommandError;

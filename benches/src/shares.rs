@@ -1,8 +1,8 @@
 //! The throughput of a group compared with that of a single member, with tokens that take a fixed time per
 //! operation and execute one at a time. Also the cost of one slow member in a group of three.
 
-use crate::members::Group;
-use crate::slot::{PIN, log_in};
+use crate::members::{Group, PIN};
+use crate::slot::log_in;
 use crate::table::{self, print_progress};
 use crate::{Options, load, programs};
 use cryptoki::error::Error;

@@ -2,7 +2,7 @@
 //! remoting. All of them use the same token and the same client library in one run, in alternating rounds.
 
 use crate::goals::{Goal, Limit};
-use crate::members::{Group, Process, TempDirectory, check_time_limit, write_private};
+use crate::members::{Group, PIN, Process, TempDirectory, check_time_limit, write_private};
 use crate::table::{self, print_progress};
 use crate::{Options, load, programs};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
@@ -23,8 +23,6 @@ use std::time::Duration;
 const P11_KIT: &str = "p11-kit remoting";
 /// The number of keys among which one is searched for.
 const KEY_COUNT: usize = 1_000;
-/// The user's PIN of the token and of the group.
-pub const PIN: &str = "1234";
 
 /// The environment variable of the measuring process. It names the file for the rates of HMAC with one thread.
 pub const MODULES: &str = "KEYRAFT_BENCH_MODULES";

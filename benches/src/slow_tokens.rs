@@ -3,8 +3,7 @@
 use crate::application::{Application, Call, Length, Side};
 use crate::embedded_token::{GENERATION, key_name, open_with_key};
 use crate::goals::{Goal, Limit};
-use crate::members::{Group, P256, STEP_LIMIT, TempDirectory, count_keys, write_private};
-use crate::slot::PIN;
+use crate::members::{Group, P256, PIN, STEP_LIMIT, TempDirectory, count_keys, write_private};
 use crate::table::{self, print_progress};
 use crate::{Options, bulk, load, programs};
 use cryptoki::mechanism::MechanismType;

@@ -6,7 +6,7 @@ mod caller; // the application's process
 
 pub use caller::serve;
 
-use crate::openbao::transit::Target;
+use crate::openbao::target::Target;
 use crate::{Fallible, programs};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;

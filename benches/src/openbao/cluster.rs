@@ -1,7 +1,8 @@
 //! Three OpenBao servers with Raft storage, TLS and the transit engine.
 
 use super::http::{Connection, format_request};
-use super::transit::{CALL_LIMIT, KEYS, Routing, Target};
+use super::target::{Routing, Target};
+use super::transit::{CALL_LIMIT, KEYS};
 use crate::application::Side;
 use crate::certificate::{CertificateFiles, LOOPBACK};
 use crate::members::{Process, TempDirectory, write_private};

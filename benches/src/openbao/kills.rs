@@ -1,6 +1,6 @@
 //! The pause after `kill -9` of a server: the longest time that any thread waits for a successful call.
 
-use super::transit::Routing;
+use super::target::Routing;
 use super::{CALLERS, Systems};
 use crate::application::{Application, Call, Length, Side};
 use crate::table::{self, print_progress};

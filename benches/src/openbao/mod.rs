@@ -6,6 +6,7 @@ mod footprint; // memory, and processor time without load
 mod http; // a cheap client
 mod kills; // pauses after kill -9
 mod rates; // calls per second
+pub mod target; // how an application reaches a cluster
 pub mod transit; // OpenBao's callers
 
 use crate::application::{Application, Call, Length, Side};
@@ -14,7 +15,7 @@ use crate::table::{self, print_progress};
 use crate::{Fallible, Options};
 use cluster::Cluster;
 use std::path::PathBuf;
-use transit::Routing;
+use target::Routing;
 
 /// The threads of an application under load.
 const CALLERS: usize = 8;

@@ -1,7 +1,7 @@
 //! Calls per second, in alternating rounds. Ratios are taken within a round, so that a busy machine slows all sides
 //! alike. The goals count OpenBao's better routing.
 
-use super::transit::Routing;
+use super::target::Routing;
 use super::{CALLERS, Systems};
 use crate::application::{Application, Call, Length, Side, Summary};
 use crate::goals::{Goal, Limit};

@@ -1,14 +1,13 @@
 //! A caller of OpenBao's transit engine.
 
 use super::http::{Connection, format_request};
+use super::target::{Routing, Target};
 use crate::Fallible;
 use crate::application::{Algorithm, Call, Operation};
-use crate::certificate::CertificateFiles;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits::{HEDGE_DELAY_MIN, MEMBER_DEAD};
 use keyraft_node::encoding::Encoding;
 use rustls::ClientConfig;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,27 +20,6 @@ pub const KEYS: [(&str, &str); 3] =
 pub const CALL_LIMIT: Duration = Duration::from_secs(60);
 /// The wait after every server has failed, so that the retries leave the processors to the election.
 const BACKOFF: Duration = Duration::from_millis(5);
-
-/// Which server a caller asks.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Routing {
-    Active,
-    /// Each caller stays with one server, and the standbys get the first callers.
-    Spread,
-    /// The same, but a caller moves to the next server after an error, or when keyraft's module would try another member.
-    Failover,
-}
-
-/// What an application knows about a cluster.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Target {
-    pub ports: [u16; 3],
-    /// The index of the active server.
-    pub active: usize,
-    pub tls: CertificateFiles,
-    pub token: String,
-    pub routing: Routing,
-}
 
 impl Target {
     /// Connects one thread. Returns a function that makes one call, and checks its answer.

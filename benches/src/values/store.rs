@@ -3,8 +3,7 @@
 use crate::Options;
 use crate::etcd::{self, Etcd};
 use crate::load::{self, Round};
-use crate::members::Group;
-use crate::slot::PIN;
+use crate::members::{Group, PIN};
 use keyraft::{ConnectOptions, Values};
 use keyraft_node::exit::CommandError;
 use std::cell::RefCell;

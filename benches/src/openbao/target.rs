@@ -1,0 +1,25 @@
+//! How an application reaches an OpenBao cluster.
+
+use crate::certificate::CertificateFiles;
+use serde::{Deserialize, Serialize};
+
+/// Which server a caller asks.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Routing {
+    Active,
+    /// Each caller stays with one server, and the standbys get the first callers.
+    Spread,
+    /// The same, but a caller moves to the next server after an error, or when keyraft's module would try another member.
+    Failover,
+}
+
+/// What an application knows about a cluster.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Target {
+    pub ports: [u16; 3],
+    /// The index of the active server.
+    pub active: usize,
+    pub tls: CertificateFiles,
+    pub token: String,
+    pub routing: Routing,
+}
