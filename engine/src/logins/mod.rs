@@ -53,8 +53,8 @@
 
 mod isolated; // logins without a quorum
 mod maintenance; // encrypts hashes again after a rotation, and ends old PINs
-mod pins;
-mod tickets; // issues and checks tickets // changes PINs
+mod pins; // changes PINs
+mod tickets; // issues and checks tickets
 
 use crate::blocking;
 use crate::context::{Context, consensus_failure, internal, rejection_failure, unexpected};
@@ -64,8 +64,8 @@ use crate::quorum::Quorum;
 use crate::quotas::Quotas;
 use crate::serving::Serving;
 use crate::virtual_slot::pin::{self, CachedPin, PinKey, PinVerifier};
-use crate::virtual_slot::ticket;
-use cryptoki_sys::CKR_PIN_INCORRECT;
+use crate::virtual_slot::ticket::{self, TicketError};
+use cryptoki_sys::{CKR_PIN_INCORRECT, CKR_USER_NOT_LOGGED_IN};
 use keyraft_core::domain::{PartitionId, Principal, RequestId, Role};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -201,6 +201,17 @@ fn delay(tries: u32) -> Duration {
 
 fn wrong_pin() -> ApiError {
     ApiError::pkcs11(CKR_PIN_INCORRECT, "the PIN is wrong")
+}
+
+/// The error for an application whose ticket is invalid.
+fn not_logged_in(error: TicketError) -> ApiError {
+    match error {
+        TicketError::NoKey => internal(error),
+        TicketError::Pin(error) => refused(error),
+        // The login must not end, because another member may accept it.
+        TicketError::UnknownPin => ApiError::new(FailureKind::NotInSync, error),
+        _ => ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, error),
+    }
 }
 
 /// Checks PINs and tickets.

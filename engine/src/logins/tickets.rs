@@ -1,8 +1,6 @@
 //! Issues, checks and renews the tickets of logins.
 
-use super::pins::refused;
-use super::{Logins, PinAttempt, ValidPin};
-use crate::context::internal;
+use super::{Logins, PinAttempt, ValidPin, not_logged_in};
 use crate::virtual_slot::pin::PinKey;
 use crate::virtual_slot::ticket::{self, TicketError};
 use cryptoki_sys::CKR_USER_NOT_LOGGED_IN;
@@ -99,16 +97,5 @@ impl Logins {
         let ticket = Ticket { client: attempt.client, who: who.clone(), role, pin: None };
         let mark = PinMark { epoch: self.cx.epoch, version: valid.version };
         ticket::with_proof(&self.keys, partition, ticket, mark, &valid.verifier, key).map_err(not_logged_in)
-    }
-}
-
-/// The error for an application whose ticket is invalid.
-fn not_logged_in(error: TicketError) -> ApiError {
-    match error {
-        TicketError::NoKey => internal(error),
-        TicketError::Pin(error) => refused(error),
-        // The login must not end, because another member may accept it.
-        TicketError::UnknownPin => ApiError::new(FailureKind::NotInSync, error),
-        _ => ApiError::pkcs11(CKR_USER_NOT_LOGGED_IN, error),
     }
 }

@@ -11,7 +11,6 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, ContentKey, EnvelopeContent, Generation, ObjectClass, ObjectId,
     PartitionId, RingVersion, SessionObjectId,
 };
-use keyraft_policy::names::version_of;
 use keyraft_policy::{ObjectFlags, Permit};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, KeyRef};
 use keyraft_token::UsedKey;

@@ -20,7 +20,6 @@ use keyraft_core::domain::{
     TokenCapabilities, Version,
 };
 use keyraft_core::key_encoding::PublicKey;
-use keyraft_core::key_encoding::PublicKey;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

@@ -501,16 +501,14 @@ impl SendRequest for Slot {
     fn wait_for_pin_change(&self) {
         drop(self.pin_change.lock());
     }
-}
 
-impl Slot {
     /// Executes a call that refers to keys. Session objects are sent by name first, and with their encrypted form
     /// if the member does not have them.
     pub fn with_key_refs<E>(
         &self,
         keys: &[&Object],
-        call: impl Fn(Vec<KeyRef>) -> Result<Reply, E>,
-    ) -> Result<Reply, E> {
+        call: impl Fn(Vec<KeyRef>) -> std::result::Result<Reply, E>,
+    ) -> std::result::Result<Reply, E> {
         let key_refs = |with_sealed| keys.iter().map(|key| key.key_ref(with_sealed)).collect::<Vec<_>>();
         let answer = call(key_refs(false))?;
         keys.iter().for_each(|key| self.reseal_if_outdated(key));

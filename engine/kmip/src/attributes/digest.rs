@@ -1,9 +1,8 @@
 //! The Digest attribute. It is computed from an object's value, so only a client that may have the value gets it.
 
 use crate::Tag;
-use crate::object::Object;
-use crate::object::key_block;
 use crate::object::key_material::{PKCS1, RAW};
+use crate::object::{Object, key_block};
 use crate::ttlv::{self, Item};
 use keyraft_core::domain::HmacHash;
 use keyraft_core::domain::{AttributeRecord, AttributeType as A, AttributeValue as V, KeyAlgorithm};

@@ -2,8 +2,7 @@
 
 use crate::Tag;
 use crate::message::Version;
-use crate::object::{OPAQUE_OBJECT, object_type};
-use crate::object::{Object, identifier_item};
+use crate::object::{OPAQUE_OBJECT, Object, identifier_item, object_type};
 use crate::ttlv::Item;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{AttributeRecord, KeyState, ObjectId, Tombstone};

@@ -1,14 +1,12 @@
 //! The operations that read and change attributes.
 
 use crate::Tag;
-use crate::attributes::certificate_names;
 use crate::attributes::edit::Edit;
 use crate::attributes::table::exists_in;
-use crate::attributes::{self, GAP, Instance};
+use crate::attributes::{self, GAP, Instance, certificate_names};
 use crate::failure::{Failure, Reason, Result, name_in_use};
 use crate::message::Version;
-use crate::object::destroyed;
-use crate::object::{Object, identifier_item, link};
+use crate::object::{Object, destroyed, identifier_item, link};
 use crate::operation::Call;
 use crate::slot::Settings;
 use crate::ttlv::{Item, Value};

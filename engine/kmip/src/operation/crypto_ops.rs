@@ -4,8 +4,7 @@
 use crate::Tag;
 use crate::failure::{Reason, Result};
 use crate::mechanism::hash::Hash;
-use crate::mechanism::signature;
-use crate::mechanism::{self, BLOCK_BYTES, GCM_IV_BYTES};
+use crate::mechanism::{self, BLOCK_BYTES, GCM_IV_BYTES, signature};
 use crate::message::Version;
 use crate::object::Object;
 use crate::operation::Call;

@@ -12,8 +12,7 @@ pub(crate) mod wrapping; // wrapped keys in Get and Register // reads and change
 use crate::Tag;
 use crate::failure::{Reason, Result};
 use crate::message::Version;
-use crate::object::OBJECT_TYPES;
-use crate::object::{Object, identifier};
+use crate::object::{OBJECT_TYPES, Object, identifier};
 use crate::slot::{Settings, Slot};
 use crate::ttlv::{Item, Value};
 use futures::FutureExt;

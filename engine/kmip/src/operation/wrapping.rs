@@ -4,8 +4,7 @@
 //! that, and hands the structure over as the value of a session key. This is only possible for a readable key.
 
 use crate::failure::{Failure, Reason, Result, unsupported};
-use crate::object::key_block;
-use crate::object::{Object, identifier};
+use crate::object::{Object, identifier, key_block};
 use crate::operation::Call;
 use crate::ttlv::{self, Item};
 use crate::{Tag, mechanism};

@@ -3,12 +3,11 @@
 pub(crate) mod index_entry;
 pub(crate) mod index_search; // answers Locate from that index // what a member's index keeps of the attributes (pure)
 
-use crate::attributes;
-use crate::attributes::table;
+use crate::Tag;
+use crate::attributes::{self, table};
 use crate::failure::{Reason, Result, unsupported};
-use crate::object::label;
+use crate::object::{self, label};
 use crate::ttlv::{self, Item, Value};
-use crate::{Tag, object};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, ObjectClass};
 use keyraft_core::limits;
 

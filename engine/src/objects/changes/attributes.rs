@@ -1,4 +1,4 @@
-//! C_SetAttributeValue, compare-and-set, and the release of a key to a client.
+//! C_SetV, compare-and-set, and the release of a key to a client.
 
 use crate::context::{rejection_failure, token_failure, unexpected, unexpected_answer};
 use crate::objects::Objects;
@@ -7,8 +7,8 @@ use crate::objects::session_objects::new_session_name;
 use crate::virtual_slot::{key_lock, kmip_change, template, visible};
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
-    ApplicationName, AttributeRecord, AttributeType as A, AttributeValue, AttributeValue as V, Attributes,
-    ContentKey, EnvelopeContent, Feature, Generation, ObjectId, Version, WrapAlgorithm,
+    ApplicationName, AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey,
+    EnvelopeContent, Feature, Generation, ObjectId, Version, WrapAlgorithm,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{may_change, may_touch};
@@ -28,7 +28,7 @@ struct Swap<'a> {
     object: ObjectId,
     attributes: &'a Attributes,
     /// The expected current value of an attribute.
-    expected: Option<(A, Option<&'a AttributeValue>)>,
+    expected: Option<(A, Option<&'a V>)>,
     /// The client to which an operator releases the key.
     release_to: Option<ApplicationName>,
     /// When the caller stops waiting.
@@ -130,7 +130,7 @@ impl Objects {
     ) -> ApiResult<()> {
         let change = Change { request: self.cx.own_request()?, watermark: 0 };
         let (attributes, operator) =
-            ([(usage, AttributeValue::Bool(false))].into(), self.permits.of_operator(permit.partition())?);
+            ([(usage, V::Bool(false))].into(), self.permits.of_operator(permit.partition())?);
         let permit = if permit.sees_private() { permit } else { &operator };
         let until = self.cx.clock.now() + limits::OVERALL;
         self.set_object_attributes(change, object, &attributes, permit, until).await.map(drop)
@@ -184,7 +184,7 @@ impl Objects {
     /// The condition of a change by which a KMIP client gives an object another Name.
     fn unique_name(&self, swap: &Swap<'_>, old: &[u8], permit: &Permit<'_>) -> Option<Condition> {
         swap.attributes.get(&A::KMIP_PREVIOUS)?;
-        let AttributeValue::Bytes(name) = swap.attributes.get(&A::LABEL)? else { return None };
+        let V::Bytes(name) = swap.attributes.get(&A::LABEL)? else { return None };
         let client = permit.caller().application()?;
         let is_unique =
             keyraft_kmip::is_unique_name(name, self.cx.state.read(|state| state.key_defaults(client)));

@@ -5,7 +5,6 @@ use super::source::{ObjectSource, PartSource, templates_of};
 use crate::context::Context;
 use crate::objects::call::{SlotError, is_kmip};
 use crate::objects::lookup::{Lookup, OpenedObject};
-use crate::objects::names::refusal;
 use crate::reconciler::ObjectIndex;
 use crate::virtual_slot::template::{self, ImportPlan, ImportedObject, Provenance};
 use crate::virtual_slot::{certificate, check_usable, inputs, key_lock};

@@ -238,7 +238,7 @@ fn is_in(state: &State, partition: PartitionId, id: ObjectId) -> bool {
         && !state.is_foreign(partition, id)
 }
 
-pub(super) fn refusal(conflict: &Conflict, name: A, label: &str) -> ApiError {
+fn refusal(conflict: &Conflict, name: A, label: &str) -> ApiError {
     let text = match conflict {
         Conflict::Key(holder) => {
             let name = if name == A::ID { "id" } else { "label" };
