@@ -18,7 +18,6 @@ const VERSION: u8 = 1;
 /// Enough for the largest request in UTF-16.
 pub const FILE_MAX_BYTES: usize = 16 * 1024 * 1024;
 
-/// What a file is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum FileKind {
     /// From the group to the recovery key.
@@ -59,9 +58,7 @@ impl FileKind {
     }
 }
 
-/// The value in a file.
 pub trait FileContent: Serialize + DeserializeOwned {
-    /// What the file is.
     const KIND: FileKind;
 
     /// True if its fields are within their limits, and fit together.
@@ -118,7 +115,6 @@ impl FileContent for AnswerFile {
     }
 }
 
-/// The text of a file.
 pub fn encode<T: FileContent>(value: &T) -> Result<Zeroizing<String>, FileError> {
     Ok(to_block(T::KIND, VERSION, &codec::encode_secret(value).map_err(FileError::internal)?))
 }

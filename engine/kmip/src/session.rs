@@ -16,7 +16,6 @@ use keyraft_core::domain::{LoginMethod, ObjectId, PartitionId};
 use keyraft_protocol::{Answer, ApiError, ClientRequest, SecretBytes, SlotAnswer, SlotCall, SlotRequest};
 use zeroize::Zeroizing;
 
-/// The state of a connection.
 #[derive(derive_new::new)]
 pub struct Session {
     slot: Slot,

@@ -178,7 +178,6 @@ impl Holder {
         }
     }
 
-    /// The state of each address.
     pub fn states(&self, now: BootTime) -> Vec<(IpAddr, AddressState)> {
         self.entries.iter().map(|(ip, entry)| (*ip, entry.state(self.refusal.as_ref(), now))).collect()
     }

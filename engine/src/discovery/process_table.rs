@@ -18,7 +18,6 @@ pub enum Found {
 }
 
 impl Found {
-    /// True if this process has answered.
     pub fn is(&self, process: &MemberProcess) -> bool {
         matches!(self, Self::Process(found) if found.id == process.id)
     }
@@ -46,7 +45,6 @@ struct Accepted {
     reached_at: Option<String>,
 }
 
-/// The processes of the other members.
 #[derive(Debug, Default)]
 pub struct ProcessTable {
     accepted: BTreeMap<MemberId, Accepted>,
@@ -57,7 +55,6 @@ pub struct ProcessTable {
 }
 
 impl ProcessTable {
-    /// The address of a member's accepted process.
     pub fn address(&self, member: MemberId) -> Option<String> {
         let Accepted { process, reached_at } = self.accepted.get(&member)?;
         Some(reached_at.as_ref().unwrap_or(&process.address).clone())

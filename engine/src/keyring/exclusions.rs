@@ -10,7 +10,7 @@ use keyraft_state::{Refusal, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// True if new keys of this type may be replicated by value (decisions 10 and 24).
+/// True if new keys of this type may be replicated by value.
 pub(crate) fn may_pass_by_value(state: &State, algorithm: KeyAlgorithm) -> bool {
     state.options().allow_inmemory_import || algorithm.is_post_quantum() && has_only_embedded_tokens(state)
 }

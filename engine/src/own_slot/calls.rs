@@ -53,7 +53,6 @@ fn check_not_adopted(object: &MemberObject) -> ApiResult<&MemberObject> {
 }
 
 impl OwnSlot {
-    /// Executes a call to this member's own slot.
     pub async fn execute_on_member_slot(&self, mut call: SlotCall) -> ApiResult<Answer> {
         if matches!(call.request, SlotRequest::Login { .. }) {
             call.slot = SlotName::Default;

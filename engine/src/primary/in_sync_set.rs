@@ -15,7 +15,6 @@ use keyraft_state::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// The commands to propose now.
 pub fn decide(state: &State, reports: &MemberReports, now: Instant) -> Vec<Command> {
     let mut commands: Vec<Command> = state
         .members()

@@ -110,7 +110,6 @@ pub(crate) struct Primary {
     progress: Arc<Progress>,
     quorum: Arc<Quorum>,
     audit: Arc<AuditLog>,
-    /// The reports of the members.
     #[new(default)]
     reports: Mutex<MemberReports>,
     /// The members' reports about their fitness to lead.
@@ -177,7 +176,6 @@ impl Primary {
         Ok((first..first + count).map(ObjectId).collect())
     }
 
-    /// Sets an option.
     pub async fn set_option(&self, option: GroupOption, id: Option<RequestContext>) -> ApiResult<Answer> {
         match option {
             GroupOption::IsolatedService(value) => self.set_isolated_service(value, id).await,

@@ -63,7 +63,6 @@ impl Primary {
         }
     }
 
-    /// This member's current report.
     fn own_report(&self) -> Report {
         let fitness = self.node_health.fitness(self.cx.clock.now());
         Report { fitness, ..self.progress.report() }

@@ -39,7 +39,6 @@ pub struct Reconciler {
     pub replica: Arc<Replica>,
     /// The state at this member's start, before it has received any entry.
     pub state_at_start: Option<State>,
-    /// Its progress, updated by the reconciler.
     pub progress: Arc<Progress>,
     /// True once a quorum has confirmed the state since this start.
     pub confirmed: watch::Receiver<bool>,
@@ -49,7 +48,6 @@ pub struct Reconciler {
     pub metrics: Arc<Metrics>,
     /// Sends reports.
     pub reporter: Arc<dyn Reporter>,
-    /// The clock for pauses.
     pub clock: MemberClock,
 }
 
@@ -71,7 +69,6 @@ struct Backlog {
 }
 
 impl Reconciler {
-    /// Runs until `stop`.
     pub async fn run(mut self, stop: CancellationToken) {
         let Replica { group, state, token, keys, .. } = &*self.replica.clone();
         token.import_on_demand_from(Arc::new(StoredKeys {

@@ -41,7 +41,6 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 /// The file in the data directory that keeps the [`Ledger`] across restarts.
 const FILE: &str = "scrub";
 
-/// A member's scrubs.
 pub(crate) struct Scrubber {
     cx: Arc<Context>,
     replica: Arc<Replica>,
@@ -127,7 +126,6 @@ impl Scrubber {
         })
     }
 
-    /// This member's status.
     pub fn status(&self) -> ScrubStatus {
         self.ledger.lock().status()
     }

@@ -25,7 +25,6 @@ pub(crate) const LIST_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 /// The memory of each slot, by the configured slot's number and the partition.
 pub(crate) type SlotMemories = BTreeMap<(u64, PartitionId), Memory>;
 
-/// The slots of a group.
 pub(crate) struct GroupSlots {
     pub default: Arc<Slot>,
     pub members: Vec<Arc<Slot>>,

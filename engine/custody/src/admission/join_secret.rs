@@ -66,7 +66,6 @@ impl JoinSecret {
         seal_bytes(&self.0, &to.context(), &codec::encode_secret(message)?, nonce)
     }
 
-    /// Decrypts a message.
     pub fn open<T: DeserializeOwned>(&self, at: Binding<'_>, sealed: &Envelope) -> Result<T, EnvelopeError> {
         Ok(codec::decode(&open_bytes(&self.0, &at.context(), sealed)?, limits::FRAME_UNPROVEN_MAX_BYTES)?)
     }

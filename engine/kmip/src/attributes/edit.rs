@@ -219,7 +219,6 @@ impl Edit {
         self.change_state(KeyState::Active, Tag::ACTIVATION_DATE)
     }
 
-    /// Applies the payload of Revoke.
     pub fn revoke(&mut self, payload: &Item) -> Result<()> {
         const KEY_COMPROMISE: u32 = 2;
         const CA_COMPROMISE: u32 = 3;

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 /// The action of the record that stands for those that did not fit.
 pub(crate) const RECORDS_LOST: &str = "records lost";
 
-/// A bounded queue.
 #[derive(Default)]
 pub struct Queue {
     records: VecDeque<Record>,

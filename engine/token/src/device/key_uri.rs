@@ -11,7 +11,6 @@ const QUERY_NAMES: &[&str] = &["module-path", "pin-source"];
 /// A private key in a device. An attribute that is not given matches everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyUri {
-    /// The device's library.
     pub module: PathBuf,
     /// Where the device's PIN is, if it needs one.
     pub pin_source: Option<String>,
