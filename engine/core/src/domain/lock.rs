@@ -1,4 +1,4 @@
-//! The locked SMK, which unwraps only keys that cannot leave their token (decision 27).
+//! The locked SMK, which unwraps only keys that cannot leave their token.
 
 use super::Fingerprint;
 use derive_more::Display;
