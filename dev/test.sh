@@ -64,9 +64,8 @@ print_durations() {
 
 mkdir -p "$(dirname "$results.tsv")"
 rm -f "$results.tsv"
-# Tests start programs of other packages, which `run` alone would not build. The examples are left to clippy and
-# dev/examples.sh.
-cargo test --workspace --tests --no-run --quiet
+# Tests start programs of other packages, which `run` alone would not build.
+cargo test --workspace --no-run --quiet
 skipped=(--skip recipes:: --skip sites::)
 case "${1:-}" in
     quick)
