@@ -4,7 +4,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The program and the module without test hooks.
 SHIPPED := $(TARGET)/shipped
 # The library, and the crates that it needs.
-PUBLISHED := keyraft $(addprefix keyraft-,client core custody engine kmip macros policy protocol state storage token)
+PUBLISHED := keyraft $(addprefix keyraft-,client core custody engine engine-cluster kmip macros policy protocol state storage token)
 # The other scripts predate these checks.
 CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/outside.sh dev/rustc dev/soak.sh dev/test.sh dev/tokens.sh \
 	dev/record-groups.sh \

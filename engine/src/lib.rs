@@ -15,7 +15,6 @@ pub mod admission; // how a new member receives the SMK
 mod approvals; // holds back requests until they are approved
 pub mod audit; // the audit log
 mod backup; // sends backups to operators
-pub mod blocking; // blocking work
 mod ceremony; // hands on the locked SMK
 pub mod ceremony_answer; // answers a ceremony with the recovery key
 mod context; // what every feature needs
@@ -23,7 +22,6 @@ pub mod data_dir; // a member's identity on disk
 mod diagnostics; // status, checks and recent operations
 pub mod discovery; // which process runs each member, and where
 pub mod distribution; // which member serves which process
-pub mod envelope; // the envelope keys of a running member
 pub mod formation; // how peers form one group
 #[cfg(feature = "test-hooks")]
 pub mod fuzz_api; // decoders, for fuzz targets only
@@ -40,7 +38,6 @@ mod pauses; // the pauses between retries
 mod primary; // what the primary does
 mod quorum; // the read index
 mod quotas; // the quotas of clients
-pub mod raft; // Raft
 pub mod reconciler; // makes the token match the replicated state
 mod requests; // hands each request to its feature
 mod rotation; // replaces the SMK
@@ -48,6 +45,7 @@ mod router; // passes a request on to other members
 mod scrub; // verifies and repairs envelopes and the token's copies
 mod serving; // whether this member may use its keys
 pub mod telemetry; // metrics and latencies
-mod timer; // the timer of periodic tasks
-pub mod transport; // connections between members
 pub mod virtual_slot; // the virtual slot: objects, attributes, PINs
+
+use keyraft_engine_cluster::timer;
+pub use keyraft_engine_cluster::{blocking, envelope, raft, transport};

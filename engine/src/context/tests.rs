@@ -1,8 +1,10 @@
 use super::Context;
+use crate::raft::model_disk::ModelDisk;
+use crate::raft::{Consensus, ConsensusError, LinkFailure, RaftTransport, Timings, samples};
 use crate::transport::{LinkError, NoContact, PeerCall, Peers};
 use futures::future::BoxFuture;
 use keyraft_core::domain::MemberId;
-use keyraft_protocol::{Channel, Request, Response};
+use keyraft_protocol::{Channel, RaftCall, Request, Response};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -36,10 +38,41 @@ impl Peers for CrashingPeers {
     fn close(&self) {}
 }
 
+impl RaftTransport for CrashingPeers {
+    fn call(
+        &self,
+        _: MemberId,
+        _: Channel,
+        _: RaftCall,
+        _: Vec<u8>,
+        _: Duration,
+    ) -> BoxFuture<'_, Result<Vec<u8>, LinkFailure>> {
+        Box::pin(async { Err(LinkFailure::Deadline) })
+    }
+}
+
+/// A leader sends an entry to its followers while it writes it.
+#[test]
+fn proposal_may_have_happened_if_raft_stopped_meanwhile() {
+    let failed = ConsensusError::StoppedMeanwhile("the disk fails".into());
+    assert!(super::consensus_failure(&failed).may_have_happened());
+}
+
 impl Context {
     /// The primary of a group of one, without a token, files or sockets.
     pub async fn of_single_primary() -> Arc<Self> {
-        let consensus = crate::raft::tests::single_node().await;
+        let disk = ModelDisk::default();
+        let log = disk.log().expect("is blank");
+        // Slower than the real timings, because several tests run at the same time.
+        let timings = Timings {
+            heartbeat: Duration::from_millis(50),
+            election_min: Duration::from_secs(1),
+            election_max: Duration::from_secs(2),
+        };
+        let consensus = Consensus::start(MemberId(1), log, disk.store(), Arc::new(CrashingPeers), timings)
+            .await
+            .expect("starts");
+        consensus.bootstrap(samples::bootstrap()).await.expect("bootstraps");
         consensus.leadership().wait_for(|now| now.ready).await.expect("leads");
         let (state, links) = (consensus.state().clone(), Arc::new(CrashingPeers));
         let (group, epoch) =

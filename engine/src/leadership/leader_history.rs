@@ -7,17 +7,11 @@
 //! loss. Every member keeps this history from its own Raft metrics, so a new leader already has it. It
 //! restricts transfers, never elections.
 
+use crate::raft::LeaderTransfer;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaderTransfer {
-    /// The term of the leader that requested it.
-    pub term: u64,
-    pub to: MemberId,
-}
 
 /// The leaders that a member has seen since its start.
 #[derive(Clone, Debug, Default)]

@@ -30,7 +30,7 @@ pub mod voters; // decides which members vote
 
 pub use candidates::CandidateTable;
 pub use election::{Candidate, Rule, ranking, winner};
-pub use leader_history::{LeaderHistory, LeaderTransfer};
+pub use leader_history::LeaderHistory;
 pub use own_pause::OwnPause;
 pub use takeover::Takeover;
 pub use transfer_policy::TransferPolicy;

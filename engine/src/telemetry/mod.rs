@@ -8,18 +8,17 @@ pub mod metrics; // the counters of operations
 pub(crate) mod process_table; // a bounded table of processes
 mod rate; // operations per second
 mod recent_events; // the latest log events
-mod repeats; // limits repeated log messages
 mod ring; // a ring buffer
 mod status; // the metrics that state the status
 mod steps; // the steps of a change
 
 pub use callers::{CallerTable, count_processes};
 pub use client_table::ClientTable;
+pub use keyraft_engine_cluster::log_throttle::LogThrottle;
 pub use latency::percentiles;
 pub use metrics::{Kind, Metrics, OperationResult};
 pub use rate::Rate;
 pub use recent_events::{recent_events, record_event};
-pub use repeats::LogThrottle;
 pub use ring::Ring;
 pub use status::{OwnStatus, status_metrics};
 pub use steps::step_ended;

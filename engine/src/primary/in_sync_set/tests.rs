@@ -1,6 +1,6 @@
 use super::super::member_reports::LastReport;
 use super::*;
-use crate::raft::tests::samples;
+use crate::raft::samples;
 use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{
     AutoRecovery, ClientId, ContentKey, Envelope, Generation, GroupOption, InviteId, KeyAlgorithm, LogIndex,

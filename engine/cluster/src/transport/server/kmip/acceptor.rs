@@ -4,7 +4,7 @@
 //! the caller is refused afterwards, unless its key is listed.
 
 use super::KmipCertificate;
-use crate::telemetry::LogThrottle;
+use crate::log_throttle::LogThrottle;
 use crate::transport::client_certificate;
 use crate::transport::connection_limits::Origin;
 use keyraft_core::clock::Clock;

@@ -35,7 +35,7 @@ pub fn own_certificate(identity: &Identity) -> Result<Arc<OwnCertificate>, PkiEr
 }
 
 /// Signs backups with a member's TLS key.
-pub(crate) struct BackupSigner(pub Arc<OwnCertificate>);
+pub struct BackupSigner(pub Arc<OwnCertificate>);
 
 impl keyraft_custody::backup::Signer for BackupSigner {
     fn public_key(&self) -> Option<Vec<u8>> {

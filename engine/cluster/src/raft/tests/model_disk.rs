@@ -213,5 +213,5 @@ async fn only_durable_changes_are_acknowledged() {
     // A leader sends an entry to its followers while it writes it.
     let failed = second.propose(samples::reserve_one()).await.expect_err("the disk fails");
     assert!(matches!(failed, ConsensusError::StoppedMeanwhile(_)), "{failed:?}");
-    assert!(crate::context::consensus_failure(&failed).may_have_happened());
+    assert!(!failed.is_certain());
 }

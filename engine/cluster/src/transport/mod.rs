@@ -34,19 +34,19 @@ mod tls; // TLS configurations
 mod token_proof; // binds a connection to the member's token (pure)
 mod unix; // creates the Unix socket
 
-pub(crate) use caller_limits::check_open_files;
+pub use caller_limits::check_open_files;
 pub use connection_limits::{CallInProgress, ConnectionSlot, Origin};
 pub use join::{JoinClient, Pinned};
 pub use keyraft_client::tls::Renewed;
 pub use keyraft_policy::Caller;
 pub use listener::{Listener, serve_port};
-pub(crate) use other_epoch::call_former_member;
+pub use other_epoch::call_former_member;
 pub use peer_links::Links;
 pub use random::random_bytes;
 pub use server::kmip::{KmipCertificate, KmipConfig, KmipListener};
 pub use server::{serve_tcp, serve_unix};
 pub use tcp_listeners::{TcpListeners, VirtualListeners, bind_tcp, is_address_missing};
-pub(crate) use tls::BackupSigner;
+pub use tls::BackupSigner;
 pub use tls::own_certificate;
 pub use unix::{bind_unix, check_socket_path, find_inaccessible_directory};
 

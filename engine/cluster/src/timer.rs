@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
 /// Ticks at once, and at the end of each period. It does not make up for ticks that a pause of the process has missed.
-pub(crate) fn ticks(period: Duration) -> Interval {
+pub fn ticks(period: Duration) -> Interval {
     let mut interval = tokio::time::interval_at(start_of_period(period), period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
     interval
 }
 
 /// Sleeps until the current period ends.
-pub(crate) fn next_tick(period: Duration) -> Sleep {
+pub fn next_tick(period: Duration) -> Sleep {
     tokio::time::sleep_until(start_of_period(period) + period)
 }
 

@@ -50,7 +50,7 @@ pub fn host_names<'a>(
 }
 
 /// Creates a P-256 key for a port and, if asked for, an RSA key. Blocks.
-pub(crate) fn new_keys(with_rsa: bool) -> Result<Vec<Zeroizing<KeyPair>>, PkiError> {
+pub fn new_keys(with_rsa: bool) -> Result<Vec<Zeroizing<KeyPair>>, PkiError> {
     let algorithms =
         [&rcgen::PKCS_ECDSA_P256_SHA256].into_iter().chain(with_rsa.then_some(&rcgen::PKCS_RSA_SHA256));
     let keys = algorithms.map(|algorithm| KeyPair::generate_for(algorithm).map(Zeroizing::new));
@@ -58,7 +58,7 @@ pub(crate) fn new_keys(with_rsa: bool) -> Result<Vec<Zeroizing<KeyPair>>, PkiErr
 }
 
 /// Signs a certificate for these names. The chain ends with the CA, for clients that ask a person to trust it.
-pub(crate) fn issue(
+pub fn issue(
     authority: &[u8],
     authority_key: &[u8],
     key: &KeyPair,

@@ -13,7 +13,7 @@ use tracing::warn;
 
 impl KmipCertificate {
     /// Reads the operator's files again whenever they change. Never returns.
-    pub(crate) async fn reload_loop(&self, files: &(PathBuf, PathBuf)) {
+    pub async fn reload_loop(&self, files: &(PathBuf, PathBuf)) {
         let (mut seen, mut loaded) = (None, self.first_stamps);
         loop {
             let (chain, key) = files.clone();
@@ -40,14 +40,14 @@ impl KmipCertificate {
     }
 
     /// Records why the certificate could not be replaced, and logs each reason once.
-    pub(crate) fn report(&self, why: String) {
+    pub fn report(&self, why: String) {
         if self.problem.lock().replace(why.clone()).as_ref() != Some(&why) {
             warn!(code = Event::KmipCertificateKept.code(), %why, "the KMIP port cannot replace its certificate");
         }
     }
 
     /// The ends of what the port presents, without the KMIP CA.
-    pub(crate) fn expiries(&self, me: MemberId) -> Vec<Expiry> {
+    pub fn expiries(&self, me: MemberId) -> Vec<Expiry> {
         let (kind, count) = match self.config.certificate {
             Some(_) => (ExpiryKind::KmipOwn(me), usize::MAX),
             None => (ExpiryKind::KmipPort(me), 1),
@@ -57,7 +57,7 @@ impl KmipCertificate {
         chain.filter_map(|der| pki::kmip::expiry(kind, der).ok()).collect()
     }
 
-    pub(crate) fn problem(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> {
         self.problem.lock().clone()
     }
 }

@@ -206,7 +206,7 @@ pub(super) enum Outcome {
 
 /// True if the bytes are one of the messages above, decoded in the way of its receiver.
 #[cfg(feature = "test-hooks")]
-pub(crate) fn accepts(bytes: &[u8]) -> bool {
+pub fn accepts(bytes: &[u8]) -> bool {
     let append = decode::<AppendRequest>(bytes).is_ok_and(|append| append.decode_entries().is_ok());
     let is_request = append
         | decode::<ComparedRequest>(bytes).is_ok()

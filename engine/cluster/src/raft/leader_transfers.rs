@@ -2,12 +2,20 @@
 //! have just heard the leader. Without the announcement they refuse, or any member could depose the leader at
 //! any time.
 
-use crate::leadership::LeaderTransfer;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits::LEADER_TRANSFER_NOTICE;
 use keyraft_state::raft::Vote;
 use tokio::sync::watch;
 use tokio::time::timeout;
+
+/// A leadership transfer that a leader requested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaderTransfer {
+    /// The term of the leader that requested it.
+    pub term: u64,
+    /// The designated successor.
+    pub to: MemberId,
+}
 
 /// The last announcement that this member received: the leader's vote, and its successor.
 #[derive(Default)]

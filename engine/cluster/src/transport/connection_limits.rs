@@ -66,7 +66,7 @@ impl Shares {
 }
 
 /// The number of file descriptors that this process may have.
-pub(crate) fn open_files_limit() -> u64 {
+pub fn open_files_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 

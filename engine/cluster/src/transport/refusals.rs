@@ -3,7 +3,7 @@
 use super::connection_limits::Origin;
 use super::pki::CertSubject;
 use super::{Caller, Handler, tls};
-use crate::telemetry::LogThrottle;
+use crate::log_throttle::LogThrottle;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;

@@ -53,7 +53,7 @@ impl CallerLimits {
 }
 
 /// An error if the process has too few file descriptors for a member. Logs if they lower the limits.
-pub(crate) fn check_open_files() -> io::Result<()> {
+pub fn check_open_files() -> io::Result<()> {
     let (open_files, needed, wanted) = (open_files_limit(), limits::OPEN_FILES_MIN, limits::OPEN_FILES);
     if open_files < needed {
         return Err(io::Error::other(format!(

@@ -69,7 +69,7 @@ pub fn describe(certificate: &[u8], used_by: CertificateUse) -> Result<ClientCer
 }
 
 /// Signs a client's certificate for a SubjectPublicKeyInfo and a subject (all DER). It does not outlive the CA.
-pub(crate) fn issue(
+pub fn issue(
     (authority, authority_key): (&[u8], &[u8]),
     (group, client): (GroupId, &Name),
     spki: &[u8],

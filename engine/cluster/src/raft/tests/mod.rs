@@ -9,11 +9,7 @@ mod group; // the group that the tests use
 #[cfg(feature = "test-hooks")]
 mod model_disk; // the simulated disk
 mod rejected_messages; // messages that a member refuses
-pub(crate) mod samples; // commands and states for the tests
 mod snapshot_store; // checkpoints and garbage collection
 mod snapshots; // members that need a snapshot
 
-/// The Raft node of a group of one, in memory.
-pub(crate) async fn single_node() -> super::Consensus {
-    group::Group::of_one(group::SLOW_TIMINGS).await.members[&group::M1].clone()
-}
+use super::samples;

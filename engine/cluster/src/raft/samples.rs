@@ -1,6 +1,5 @@
 //! Commands and states for the tests.
 
-use crate::virtual_slot::mechanisms::tests::token;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     ClientId, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId, GroupOption, InviteId,
@@ -18,11 +17,11 @@ use keyraft_state::{Authorship, ObjectChange};
 use openraft::EmptyNode;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn log_id(term: u64, index: u64) -> LogId {
+pub fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(LeaderId { term }, index)
 }
 
-pub(super) fn membership(
+pub fn membership(
     log_id: Option<LogId>,
     configs: Vec<BTreeSet<u64>>,
     nodes: impl IntoIterator<Item = u64>,
@@ -31,7 +30,7 @@ pub(super) fn membership(
     Membership::new(log_id, openraft::Membership::new(configs, nodes).expect("the voters are nodes"))
 }
 
-pub(crate) fn info(number: u64) -> MemberInfo {
+pub fn info(number: u64) -> MemberInfo {
     MemberInfo {
         release: Release::BUILT,
         name: format!("member {number}"),
@@ -39,11 +38,16 @@ pub(crate) fn info(number: u64) -> MemberInfo {
         address: format!("host{number}:7000"),
         tls: Fingerprint([number as u8; 32]),
         transport_key: vec![1; 422],
-        profile: TokenCapabilities { residency: Residency::Session, ..token(&[], false) },
+        profile: TokenCapabilities {
+            residency: Residency::Session,
+            exact_lengths: true,
+            unwrap_template: true,
+            ..TokenCapabilities::default()
+        },
     }
 }
 
-pub(crate) fn bootstrap() -> Bootstrap {
+pub fn bootstrap() -> Bootstrap {
     let sealed_key = Envelope { nonce: [3; 12], sealed: vec![4; 200] };
     Bootstrap {
         group: GroupId([7; 8]),
@@ -57,15 +61,15 @@ pub(crate) fn bootstrap() -> Bootstrap {
 }
 
 /// Reserves an object id. The result is different each time, so a lost command would be noticed.
-pub(super) fn reserve_one() -> Command {
+pub fn reserve_one() -> Command {
     Command::ReserveIds { member: MemberId(1), count: 1 }
 }
 
-pub(super) fn reserve(count: u64) -> Command {
+pub fn reserve(count: u64) -> Command {
     Command::ReserveIds { member: MemberId(1), count }
 }
 
-pub(crate) fn invite(number: u8) -> Command {
+pub fn invite(number: u8) -> Command {
     Command::Invite {
         serving_role: keyraft_core::domain::ServingRole::Active,
         id: InviteId([number; 8]),
@@ -75,7 +79,7 @@ pub(crate) fn invite(number: u8) -> Command {
     }
 }
 
-pub(crate) fn content_key(object: u64) -> ContentKey {
+pub fn content_key(object: u64) -> ContentKey {
     ContentKey { object: ObjectId(object), version: Version(1), generation: Generation(1) }
 }
 
@@ -91,7 +95,7 @@ fn context(kind: u64, object: u64) -> RequestContext {
 }
 
 /// Creates an object that exists only as a record, so that no token is needed to finish the creation.
-pub(super) fn put(object: u64, bytes: usize) -> Command {
+pub fn put(object: u64, bytes: usize) -> Command {
     let sealed = (0..bytes).map(|i| (i as u64).wrapping_mul(object) as u8).collect();
     Command::ChangeObjects {
         request: context(1, object),
@@ -130,7 +134,7 @@ fn put_wide(object: u64) -> Command {
     }
 }
 
-pub(super) fn keep_no_deleted_objects() -> Command {
+pub fn keep_no_deleted_objects() -> Command {
     let settings = PartitionSettings { keep_deleted_seconds: Some(0), ..PartitionSettings::default() };
     let change =
         ManagementChange::Partition("default".parse().expect("is a name"), PartitionChange::Set(settings));
@@ -143,11 +147,11 @@ fn done(request: RequestId) -> Command {
     Command::Finalize { finalizations: vec![Finalization { request, result }] }
 }
 
-pub(super) fn finalize(object: u64) -> Command {
+pub fn finalize(object: u64) -> Command {
     done(context(1, object).id)
 }
 
-pub(super) fn remove(object: u64) -> Command {
+pub fn remove(object: u64) -> Command {
     Command::ChangeObjects {
         request: context(2, object),
         author: Authorship::Unchecked(None),
@@ -159,19 +163,19 @@ pub(super) fn remove(object: u64) -> Command {
     }
 }
 
-pub(super) fn finalize_removal(object: u64) -> Command {
+pub fn finalize_removal(object: u64) -> Command {
     done(context(2, object).id)
 }
 
 /// A state that results from commands, as if they had been in the log.
-pub(super) struct StateBuilder {
+pub struct StateBuilder {
     state: State,
     index: u64,
     contents: Vec<(ContentKey, Envelope)>,
 }
 
 impl StateBuilder {
-    pub(super) fn new() -> Self {
+    pub fn new() -> Self {
         let mut builder = Self { state: State::default(), index: 0, contents: Vec::new() };
         builder.apply(Command::Bootstrap(Box::new(bootstrap())));
         builder
@@ -196,12 +200,12 @@ impl StateBuilder {
     }
 
     /// Adds finished objects with envelopes of this length.
-    pub(super) fn objects(self, objects: u64, bytes: usize) -> Self {
+    pub fn objects(self, objects: u64, bytes: usize) -> Self {
         self.put_all(objects, |object| put(object, bytes))
     }
 
     /// Adds finished objects with large entries and small envelopes.
-    pub(super) fn wide_objects(mut self, objects: u64) -> Self {
+    pub fn wide_objects(mut self, objects: u64) -> Self {
         self.apply(Command::SetOption(GroupOption::PartialKeys(PartialKeys::Allow)));
         self.apply(invite(1));
         let info = Box::new(info(2));
@@ -210,7 +214,7 @@ impl StateBuilder {
     }
 
     /// The checkpoint of a group with only the first member, and the envelopes.
-    pub(super) fn checkpoint(self) -> (Checkpoint, Vec<(ContentKey, Envelope)>) {
+    pub fn checkpoint(self) -> (Checkpoint, Vec<(ContentKey, Envelope)>) {
         let membership = membership(Some(log_id(0, 0)), vec![BTreeSet::from([1])], [1]);
         (Checkpoint { last: Some(log_id(1, self.index)), membership, state: self.state }, self.contents)
     }

@@ -28,7 +28,7 @@ pub struct SurvivingLog {
     is_from_backup: bool,
     vote: Option<Vote>,
     /// The envelopes in the log, which the store may lack.
-    pub(crate) contents: Vec<(ContentKey, Envelope)>,
+    pub contents: Vec<(ContentKey, Envelope)>,
 }
 
 /// Refuses a log that does not continue the checkpoint without a gap. The missing entries would be lost

@@ -25,11 +25,13 @@ mod proposals; // group commit
 mod rollback_detector; // detects members with outdated data
 mod rpc_client; // sends Raft requests
 mod rpc_server; // handles Raft requests
+#[cfg(any(test, feature = "test-hooks"))]
+pub mod samples; // commands and states for tests
 mod settings; // openraft's configuration
 mod snapshot_store; // checkpoints and envelopes on disk
 mod state_machine; // openraft's state machine
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 mod uncommitted; // objects whose entries are being committed
 mod voter_leases; // how long the leader may rely on its voters
 
@@ -37,11 +39,12 @@ pub use applied_state::{AppliedState, ChangeSet};
 pub use data_journal::{DataEntry, DataJournal};
 pub use error::ConsensusError;
 pub use force_new_cluster::{SurvivingLog, read_surviving_log};
+pub use leader_transfers::LeaderTransfer;
 pub use leadership::Leadership;
 #[cfg(feature = "test-hooks")]
-pub(crate) use message::accepts;
+pub use message::accepts;
 pub use node::Consensus;
 pub use rpc_client::{LinkFailure, RaftTransport};
 pub use settings::{Timings, TimingsError, check_timings};
 pub use uncommitted::UncommittedObject;
-pub(crate) use voter_leases::promised_lease;
+pub use voter_leases::promised_lease;

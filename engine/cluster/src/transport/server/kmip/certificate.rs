@@ -55,17 +55,12 @@ impl KmipCertificate {
         })
     }
 
-    pub(crate) fn config(&self) -> &KmipConfig {
+    pub fn config(&self) -> &KmipConfig {
         &self.config
     }
 
     /// Presents new certificates of this CA.
-    pub(crate) fn issue(
-        &self,
-        authority: &[u8],
-        authority_key: &[u8],
-        hosts: &[String],
-    ) -> Result<(), PkiError> {
+    pub fn issue(&self, authority: &[u8], authority_key: &[u8], hosts: &[String]) -> Result<(), PkiError> {
         let issue =
             |key: &Zeroizing<KeyPair>| pki::kmip::issue(authority, authority_key, key, hosts).map(Arc::new);
         self.present(self.keys.iter().map(issue).collect::<Result<_, _>>()?);
