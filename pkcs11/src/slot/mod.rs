@@ -464,43 +464,6 @@ impl Slot {
             Object::Session(object) => self.check_granted().map(|()| object.content().record),
         }
     }
-}
-
-/// Its futures block the thread.
-impl SendRequest for Slot {
-    fn send(&self, request: ClientRequest) -> impl Future<Output = ApiResult<Answer>> + Send {
-        self.group.0.send(request)
-    }
-
-    async fn send_call(&self, mut call: SlotCall, class: CallClass) -> CallResult {
-        call.slot = self.name;
-        let reply = match call.request {
-            // The old ticket remains valid, so this does not wait for members to return.
-            SlotRequest::Renew => self.group.call_once(call, class),
-            _ => self.group.call_within(Duration::MAX, call, class),
-        };
-        self.record_outcome(&reply);
-        if class == CallClass::Slow {
-            self.state.lock().invalidate_info();
-        }
-        reply.inspect(|reply| self.session_objects.record_generation(reply.body.generation))
-    }
-
-    async fn new_client_id(&self, _: &Session) -> CallResult<ClientId> {
-        let current = self.state.lock().current_info(Clock.now());
-        let born = current.map_or_else(|| self.request_group_info(Duration::MAX), Ok)?.info.applied;
-        let nonce = getrandom::u64().map_err(|error| ApiError::pkcs11(CKR_RANDOM_NO_RNG, error))?;
-        Ok(ClientId { born, nonce })
-    }
-
-    fn login_ended(&self) {
-        self.attribute_cache.clear(Clock.now());
-        self.session_objects.remove_private();
-    }
-
-    fn wait_for_pin_change(&self) {
-        drop(self.pin_change.lock());
-    }
 
     /// Executes a call that refers to keys. Session objects are sent by name first, and with their encrypted form
     /// if the member does not have them.
@@ -541,5 +504,42 @@ impl SendRequest for Slot {
                 }
             }
         }
+    }
+}
+
+/// Its futures block the thread.
+impl SendRequest for Slot {
+    fn send(&self, request: ClientRequest) -> impl Future<Output = ApiResult<Answer>> + Send {
+        self.group.0.send(request)
+    }
+
+    async fn send_call(&self, mut call: SlotCall, class: CallClass) -> CallResult {
+        call.slot = self.name;
+        let reply = match call.request {
+            // The old ticket remains valid, so this does not wait for members to return.
+            SlotRequest::Renew => self.group.call_once(call, class),
+            _ => self.group.call_within(Duration::MAX, call, class),
+        };
+        self.record_outcome(&reply);
+        if class == CallClass::Slow {
+            self.state.lock().invalidate_info();
+        }
+        reply.inspect(|reply| self.session_objects.record_generation(reply.body.generation))
+    }
+
+    async fn new_client_id(&self, _: &Session) -> CallResult<ClientId> {
+        let current = self.state.lock().current_info(Clock.now());
+        let born = current.map_or_else(|| self.request_group_info(Duration::MAX), Ok)?.info.applied;
+        let nonce = getrandom::u64().map_err(|error| ApiError::pkcs11(CKR_RANDOM_NO_RNG, error))?;
+        Ok(ClientId { born, nonce })
+    }
+
+    fn login_ended(&self) {
+        self.attribute_cache.clear(Clock.now());
+        self.session_objects.remove_private();
+    }
+
+    fn wait_for_pin_change(&self) {
+        drop(self.pin_change.lock());
     }
 }
