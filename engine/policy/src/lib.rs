@@ -1,7 +1,7 @@
 //! Decides who may do what. A request of a client passes these steps:
 //!
 //! 1. The transport proves a [`Caller`], and [`may_send`] keeps it to its kind of request.
-//! 2. [`admit`] applies the request table at the client's member, and writes the proven name into the request.
+//! 2. [`admit`] applies the declaration of the request at the client's member, and writes the proven name into the request.
 //! 3. A [`Guard`] checks the role in the partition at each member that the request passes.
 //! 4. [`authorize`] makes the [`Permit`] at the member that executes it. A call to a slot reaches no object without
 //!    one.

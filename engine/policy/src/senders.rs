@@ -1,6 +1,6 @@
 //! Which requests each kind of caller may send.
 //!
-//! Each row of the request table names its [`Senders`]. A row that names none is for full operators, so a new request
+//! The declaration of a request names its [`Senders`]. One that names none is for full operators, so a new request
 //! is closed to all others until somebody opens it. An operator's entry in the list and its restriction are read from
 //! one state: with two reads, a read-only operator that is removed in between would pass as a full one. What a client
 //! may see of the answer is fixed at the same moment, for the same reason.
@@ -79,7 +79,7 @@ pub fn may_send(caller: &Caller, request: &Request) -> bool {
     }
 }
 
-/// Checks a client's request against the request table, and replaces the name that the client has claimed in it.
+/// Checks a client's request against its declaration, and replaces the name that the client has claimed in it.
 /// Takes the request out of [`ClientRequest::Once`], so that no later step can overlook it there.
 ///
 /// # Errors

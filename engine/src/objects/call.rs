@@ -2,9 +2,7 @@
 
 use keyraft_core::domain::{Mechanism, PartitionId, SessionObjectId, UseKind, is_slow_signature};
 use keyraft_policy::{Caller, Permit};
-use keyraft_protocol::{
-    ApiError, ApiResult, InDoubt, SlotAnswer, SlotCall, SlotRequest, StreamAction, StreamStep,
-};
+use keyraft_protocol::{ApiError, ApiResult, SlotAnswer, SlotCall, SlotRequest, StreamAction, StreamStep};
 use keyraft_token::TokenTimeouts;
 use std::time::Duration;
 
@@ -24,12 +22,6 @@ pub(crate) fn to_slot_result(result: Result<SlotAnswer, SlotError>) -> SlotResul
         Err(SlotError::Failed(failure)) => Err(failure),
         Err(SlotError::Unknown(name)) => Ok(SlotAnswer::SendSealed(name)),
     }
-}
-
-/// True for requests that only the primary can execute.
-pub(crate) fn is_change(request: &SlotRequest) -> bool {
-    matches!(request, SlotRequest::Login { .. } | SlotRequest::AwaitMembers)
-        || request.in_doubt() != InDoubt::Nothing
 }
 
 /// The timeout of one attempt at another member.

@@ -1,7 +1,7 @@
 //! Executes a call at this member: gets its permit, and hands it to the type that knows the request.
 
 use super::Objects;
-use super::call::{SlotResult, is_change, to_slot_result};
+use super::call::{SlotResult, to_slot_result};
 use crate::context::internal;
 use futures::FutureExt;
 use keyraft_core::domain::{IsolatedService, LogIndex, is_slow_signature};
@@ -20,7 +20,7 @@ impl Objects {
     pub async fn slot_here(&self, call: &SlotCall) -> ApiResult<Answer> {
         let until = self.cx.clock.now() + call.time_left();
         let result = Box::pin(self.execute_slot_call(call, until));
-        if is_change(&call.request) { result.await } else { self.cx.run_until(until, result).await }
+        if call.request.is_change() { result.await } else { self.cx.run_until(until, result).await }
     }
 
     async fn execute_slot_call(&self, call: &SlotCall, until: Instant) -> ApiResult<Answer> {
@@ -74,7 +74,7 @@ impl Objects {
             _ => {}
         }
         // The primary finishes a change itself, and delegates only the work of the token.
-        if !is_change(&call.request) {
+        if !call.request.is_change() {
             self.check_own_abilities(call)?;
         }
         match &call.request {

@@ -62,7 +62,7 @@ mod session_objects; // objects that the module keeps
 mod streams; // operations that are too long for one call
 mod values; // values by name
 
-pub(crate) use call::{SlotError, SlotResult, attempt_limit, by_operator, is_change, to_slot_result};
+pub(crate) use call::{SlotError, SlotResult, attempt_limit, by_operator, to_slot_result};
 pub(crate) use creation::replication::Destination;
 pub(crate) use creation::source::{ObjectSource, origin_of, set_token_attributes};
 

@@ -50,7 +50,7 @@ impl Permits {
         Ok(result?)
     }
 
-    /// The permit of a request that the request table opens only to operators.
+    /// The permit of a request that is declared only for operators.
     pub fn of_operator(&self, partition: PartitionId) -> ApiResult<Permit<'static>> {
         Ok(self
             .cx

@@ -8,7 +8,7 @@ use super::OwnSlot;
 use crate::context::internal;
 use crate::keyring::may_pass_by_value;
 use crate::local_changes::{ListFull, LocalChangeList, MemberObject, is_direct, session_name};
-use crate::objects::{SlotError, SlotResult, is_change, origin_of, set_token_attributes, to_slot_result};
+use crate::objects::{SlotError, SlotResult, origin_of, set_token_attributes, to_slot_result};
 use crate::virtual_slot::{mechanisms, template, visible, visible_to_creator};
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_FUNCTION_REJECTED, CKR_KEY_HANDLE_INVALID,
@@ -61,7 +61,7 @@ impl OwnSlot {
         let until = self.cx.clock.now() + call.time_left();
         let answer = Box::pin(self.direct_answer(&call, until));
         let answer =
-            if is_change(&call.request) { answer.await } else { self.cx.run_until(until, answer).await };
+            if call.request.is_change() { answer.await } else { self.cx.run_until(until, answer).await };
         let answer = answer.map_err(|failure| self.without_retry(failure))?;
         let index = self.cx.state.read(|state| state.applied());
         Ok(Answer::Slot(Box::new(self.objects.slot_reply(index, answer))))

@@ -3,7 +3,7 @@
 
 use super::Dispatcher;
 use crate::context::unexpected_answer;
-use crate::objects::{attempt_limit, by_operator, is_change};
+use crate::objects::{attempt_limit, by_operator};
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
@@ -31,7 +31,7 @@ impl Dispatcher {
     /// operation with a key by any member that can, and everything else by this member. `by` is set to the
     /// member that executed it.
     pub(super) async fn operator_call(&self, call: OperatorCall, by: &mut MemberId) -> ApiResult<Answer> {
-        let is_change = is_change(&call.request);
+        let is_change = call.request.is_change();
         match call.at.member {
             Some(_) if is_change => {
                 let text =
@@ -57,7 +57,7 @@ impl Dispatcher {
     async fn operator_call_anywhere(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
         loop {
             *by = self.cx.me;
-            let may_wait = !is_change(&call.request) && self.serving.awaiting_quorum();
+            let may_wait = !call.request.is_change() && self.serving.awaiting_quorum();
             match self.slot_anywhere(call.clone(), by).await {
                 // No other member could execute it. This one can once a quorum has confirmed its state, or
                 // after the grace period.

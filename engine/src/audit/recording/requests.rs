@@ -23,7 +23,7 @@ use std::fmt::Display;
 type Description = Option<(Class, Record)>;
 
 /// Describes a request. `uses` is true if the uses of its key are recorded.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the request table has no wildcard")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other request declares its record")]
 pub fn describe_request(request: &ClientRequest, uses: bool) -> Description {
     match request {
         ClientRequest::Slot(call) => describe_call(call, uses),

@@ -31,7 +31,7 @@ mod delegation; // calls that need another member's token
 mod fallback; // the result of a request that is tried at several members (pure)
 
 use super::Objects;
-use super::call::{attempt_limit, is_change};
+use super::call::attempt_limit;
 use crate::context::internal;
 use crate::router::Losses;
 use delegation::has_same_kind;
@@ -69,7 +69,7 @@ impl Objects {
         let not_serving = self.serving.does_not_serve(&failure);
         // Forwarding would be a detour for all further calls. The module selects another member, and comes
         // back if no other one serves.
-        if not_serving && call.tries == 1 && !is_change(&call.request) {
+        if not_serving && call.tries == 1 && !call.request.is_change() {
             return Err(failure);
         }
         // The members with a lease are probably beyond the same cut as the primary. The caller may reach them.
