@@ -74,6 +74,7 @@ use keyraft_core::events::Event;
 use keyraft_protocol::AuditHead;
 use keyraft_token::Token;
 use parking_lot::{Mutex, RwLock};
+use recording::{fingerprints, uses};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! Chains on disk: what a crash leaves is accepted, and every change is found.
 
+use super::chain::{heads, kept};
+use super::recording::requests;
 use super::*;
 use keyraft_core::domain::{LogIndex, MemberId, ObjectId, Revision};
 use keyraft_core::limits;

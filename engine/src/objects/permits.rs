@@ -36,7 +36,7 @@ impl Permits {
     }
 
     /// The permit of a call that this member executes.
-    pub fn permit<'a>(
+    pub fn of_call<'a>(
         &self,
         caller: &'a Caller,
         call: &'a SlotCall,

@@ -7,8 +7,8 @@ use crate::audit::chain::record::{Class, Outcome, Record, sha256_hex};
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::input_lengths::mac_bytes;
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, ManagementChange, Name, ObjectId, PartitionChange, PartitionId, UseKind,
-    ValueOutcome, pkcs11_names,
+    AttributeType, AttributeValue, ManagementChange, Mechanism, Name, ObjectId, PartitionChange, PartitionId,
+    UseKind, ValueOutcome, pkcs11_names,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_owner;

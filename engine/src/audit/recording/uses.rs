@@ -5,7 +5,7 @@ use super::fingerprints::UnknownKey;
 use super::requests::{called_partition, is_signature, slot_request};
 use crate::audit::{AuditLog, Class, Outcome, Record, share};
 use cryptoki_sys::CKM_RSA_X_509;
-use keyraft_core::domain::{Mechanism, ObjectId, PartitionId, UseKind};
+use keyraft_core::domain::{ObjectId, PartitionId, UseKind};
 use keyraft_core::limits;
 use keyraft_protocol::{Answer, ApiResult, ClientRequest, CreateMethod, KeyRef, SlotRequest};
 use std::collections::BTreeSet;
@@ -198,6 +198,7 @@ impl AuditLog {
 mod tests {
     use super::*;
     use cryptoki_sys::CKF_SIGN;
+    use keyraft_core::domain::Mechanism;
     use keyraft_core::domain::{KeyAlgorithm, Parameters, SupportedMechanism};
 
     #[test]
