@@ -46,7 +46,7 @@ pub enum NoFingerprint {
     /// It was deleted or moved after it was listed.
     #[display("it is no longer in the partition")]
     Gone,
-    /// A member of an older release could not decode the request.
+    /// Nothing returns it. It keeps the position of the next variant in the wire format.
     #[display("the group is below feature level 8: upgrade all members")]
     OlderGroup,
     /// The token's error. Another token may succeed.
