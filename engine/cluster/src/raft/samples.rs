@@ -175,7 +175,7 @@ pub struct StateBuilder {
 }
 
 impl StateBuilder {
-    pub fn new() -> Self {
+    pub fn bootstrapped() -> Self {
         let mut builder = Self { state: State::default(), index: 0, contents: Vec::new() };
         builder.apply(Command::Bootstrap(Box::new(bootstrap())));
         builder

@@ -1,11 +1,41 @@
-//! Communication between processes: mutual TLS 1.3 between members, TLS with a pinned key for joining members,
-//! and a Unix socket with peer credentials for local clients. Many requests can be in progress on a
-//! connection, and are answered in any order.
+//! Connections between processes: mutual TLS 1.3 between members, TLS with a pinned key for joining members, which have
+//! no certificate yet, and a Unix socket with peer credentials for local clients. Many requests can be in progress on a
+//! connection, each with its own deadline, and are answered in any order. The error of a call says whether it may have
+//! been carried out.
 //!
-//! Invariants: only a member in the member list, with the TLS key listed there and a token that has
-//! decrypted the envelope key, may send requests of members. A caller without a certificate may only join.
-//! The length of a frame is checked before memory is allocated. Invalid data closes the connection of its
-//! sender and affects nobody else. A dropped call leaves nothing behind.
+//! Invariants: only a member in the member list, with the TLS key listed there and a token that has decrypted the
+//! envelope key, may send requests of members. A caller without a certificate may only join. The length of a frame is
+//! checked before memory is allocated. Invalid data closes the connection of its sender and affects nobody else. A
+//! dropped call leaves nothing behind.
+//!
+//! # TLS
+//!
+//! rustls is memory safe, and has secure defaults. Its provider aws-lc-rs takes longer to build than ring, but is fast,
+//! has a FIPS build, and supports the hybrid key exchange X25519MLKEM768, which every connection prefers. Members send
+//! each other wrapped keys and PINs, and traffic that is recorded today must stay unreadable once quantum computers
+//! exist. The handshake grows by 2.3 KB, which does not matter for connections that last for days. Only the KMIP port can
+//! also accept TLS 1.2.
+//!
+//! - A member's certificate contains the group and the member id in a URI. Its key must be listed, so no revocation list
+//!   is needed.
+//! - A member that was away may not know one that joined meanwhile. It asks the members that it does know.
+//! - The TLS key is stored unencrypted on the disk. So both sides also prove that they have the envelope key, which only
+//!   the token can decrypt. The proof is a MAC over key material that is exported from the TLS session.
+//! - Sessions are never resumed, so every connection is authenticated.
+//!
+//! # Frames
+//!
+//! A frame consists of a length (u32, big-endian), followed by a request id and a body in bincode. The limit is 4 MiB for
+//! members, and 64 KiB for unauthenticated callers.
+//!
+//! A member opens up to four connections to each other member: for heartbeats and votes, for entries and snapshots, for
+//! relayed uses of keys, and for all other calls. Recovering a token and comparing histories use connections of their
+//! own. With at most 32 members, their number is not a problem.
+//!
+//! gRPC would save some hundred lines of framing. But it would add a code generator, about forty crates and a second set
+//! of types. An unauthenticated caller could reach all of HTTP/2's flow control and resets, which have had
+//! vulnerabilities, and the priorities of its streams are only a recommendation. Applications in other languages load
+//! the PKCS#11 module, so they need no client for this protocol.
 
 mod caller_limits; // the limits of each kind of caller
 pub mod client_certificate; // the certificates of KMIP clients

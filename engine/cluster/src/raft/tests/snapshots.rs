@@ -37,7 +37,7 @@ async fn wait_until(what: &str, is_met: &dyn Fn() -> bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_member_receives_state_and_contents() {
-    let mut group = group_of(StateBuilder::new().objects(600, 4000)).await;
+    let mut group = group_of(StateBuilder::bootstrapped().objects(600, 4000)).await;
     group.start(M2).await;
     group.members[&M1].add_learner(M2).await.expect("follows");
     group.assert_equal().await;
@@ -55,7 +55,7 @@ async fn new_member_receives_state_and_contents() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn state_larger_than_one_frame_is_transferred() {
-    let mut group = group_of(StateBuilder::new().wide_objects(20_000)).await;
+    let mut group = group_of(StateBuilder::bootstrapped().wide_objects(20_000)).await;
     let state = group.members[&M1].state().read(codec::encode).expect("encodes").len();
     assert!(state > FRAME_MAX_BYTES, "{state}");
     group.start(M2).await;
@@ -90,7 +90,7 @@ async fn member_behind_the_purged_log_receives_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_transfer_survives_connection_loss() {
-    let mut group = group_of(StateBuilder::new().objects(2000, 4000)).await;
+    let mut group = group_of(StateBuilder::bootstrapped().objects(2000, 4000)).await;
     group.start(M2).await;
     group.members[&M1].add_learner(M2).await.expect("follows");
     for _ in 0..3 {
@@ -149,7 +149,7 @@ async fn entry_is_persisted_although_an_older_checkpoint_is_being_written() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_during_a_snapshot_is_logged_once() {
-    let mut group = group_of(StateBuilder::new().objects(20, 4000)).await;
+    let mut group = group_of(StateBuilder::bootstrapped().objects(20, 4000)).await;
     let m2 = group.start(M2).await;
     let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
     group.disks[&M2].store.full.store(true, Ordering::Relaxed);
@@ -192,7 +192,7 @@ async fn invalid_snapshot_parts_are_refused() {
     assert!(accepted(send(&m3, 3, state_part(10, 0, &[1; 4])).await));
     assert!(refused(send(&m3, 3, state_part(10, 4, &[1; 6])).await), "not a state");
 
-    let (checkpoint, contents) = StateBuilder::new().objects(2, 10).checkpoint();
+    let (checkpoint, contents) = StateBuilder::bootstrapped().objects(2, 10).checkpoint();
     let bytes = encode(&checkpoint).expect("encodes");
     let total = bytes.len() as u64;
     assert!(accepted(send(&m3, 4, state_part(total, 0, &bytes)).await));
