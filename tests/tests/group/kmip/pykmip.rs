@@ -183,7 +183,7 @@ impl Drop for OpenBao {
 /// docs/how-to/recipes/openbao.md covers AES, and the faults that leave a member running.
 #[tokio::test]
 async fn openbao_unseals_itself_after_a_restart_of_everything() {
-    let (mut group, ports) = group_with_kmip(&[]).await;
+    let (mut group, ports) = group_with_kmip().await;
     let key = group.json(0, &["key", "create", "rsa:2048", "--label", "seal"]).await;
     let (dir, address) = (group.path(""), format!("127.0.0.1:{}", free_port()));
     let config = format!(
