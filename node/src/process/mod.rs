@@ -16,6 +16,9 @@ use rustix::process::{DumpableBehavior, Resource, Rlimit};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 
@@ -174,12 +177,23 @@ fn execute_again(changes: BTreeMap<String, Option<String>>) -> Result<()> {
 
 /// Notifies systemd of the member's state, if the unit has `Type=notify`.
 pub fn notify_systemd(state: &str) {
-    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Custom(state)]) {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
+    if let Err(error) = send_notification(socket.as_bytes(), state) {
         tracing::warn!(
             code = Event::SystemdNotNotified.code(), %error,
             "systemd could not be notified of '{state}'"
         );
     }
+}
+
+/// The crate sd-notify cannot reach an abstract socket, whose name begins with `@`.
+fn send_notification(socket: &[u8], state: &str) -> std::io::Result<()> {
+    let address = match socket.strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(std::ffi::OsStr::from_bytes(socket))?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address)?;
+    Ok(())
 }
 
 /// Kills a supervisor, which makes the kernel kill its member, and waits until both have ended: the member's
@@ -290,5 +304,19 @@ mod tests {
         rustix::process::kill_process(pid, rustix::process::Signal::KILL).expect("belongs to this test");
         kill_member(supervisor);
         assert!(!is_alive(child));
+    }
+
+    #[test]
+    fn systemd_is_notified_at_a_path_and_at_an_abstract_name() {
+        let dir = tempfile::tempdir().expect("creates a directory");
+        let path = dir.path().join("notify").display().to_string();
+        let addresses = [SocketAddr::from_pathname(&path), SocketAddr::from_abstract_name(&path)];
+        for (variable, address) in [path.clone(), format!("@{path}")].into_iter().zip(addresses) {
+            let socket = UnixDatagram::bind_addr(&address.expect("is an address")).expect("binds");
+            send_notification(variable.as_bytes(), "READY=1").expect("sends");
+            let mut buffer = [0; 32];
+            let count = socket.recv(&mut buffer).expect("receives");
+            assert_eq!(&buffer[..count], b"READY=1");
+        }
     }
 }
