@@ -15,7 +15,8 @@ async fn group_gets_its_recovery_key_unless_it_is_told_to_have_none() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let read = |name: &str| std::fs::read(dir.path().join(name)).expect(name);
     let log = std::sync::Arc::new(std::fs::File::create(dir.path().join("log")).expect("is created"));
-    let subscriber = tracing_subscriber::fmt().with_env_filter("keyraft::recovery_key=warn").with_ansi(false);
+    let subscriber =
+        tracing_subscriber::fmt().with_env_filter("keyraft::member::recovery_key=warn").with_ansi(false);
     subscriber.with_writer(log).init();
     let warnings = || String::from_utf8(read("log")).expect("is text").matches("KR2306").count();
     let script = "openssl genrsa -out private 2048; openssl rsa -in private -pubout -out pem
