@@ -31,7 +31,7 @@ struct Import {
 }
 
 fn imports(items: &[Item]) -> Vec<Import> {
-    fn of(tree: &UseTree, is_ours: Option<bool>) -> Vec<Import> {
+    fn of(tree: &UseTree, is_ours: Option<bool>, modules: &[String]) -> Vec<Import> {
         let import = |name: &syn::Ident, original: &syn::Ident| Import {
             name: name.to_string(),
             original: original.to_string(),
@@ -40,16 +40,21 @@ fn imports(items: &[Item]) -> Vec<Import> {
         match tree {
             UseTree::Path(path) => {
                 let root = path.ident.to_string();
-                let is_own = root.starts_with("keyraft") || ["crate", "self", "super"].contains(&&*root);
-                of(&path.tree, is_ours.or(Some(is_own)))
+                let is_own = root.starts_with("keyraft")
+                    || ["crate", "self", "super"].contains(&&*root)
+                    || modules.contains(&root);
+                of(&path.tree, is_ours.or(Some(is_own)), modules)
             }
-            UseTree::Group(group) => group.items.iter().flat_map(|tree| of(tree, is_ours)).collect(),
+            UseTree::Group(group) => group.items.iter().flat_map(|tree| of(tree, is_ours, modules)).collect(),
             UseTree::Name(name) => vec![import(&name.ident, &name.ident)],
             UseTree::Rename(name) => vec![import(&name.rename, &name.ident)],
             UseTree::Glob(_) => Vec::new(),
         }
     }
-    let of_item = |item: &Item| if let Item::Use(item) = item { of(&item.tree, None) } else { Vec::new() };
+    let module = |item: &Item| if let Item::Mod(item) = item { Some(item.ident.to_string()) } else { None };
+    let modules: Vec<String> = items.iter().filter_map(module).collect();
+    let of_item =
+        |item: &Item| if let Item::Use(item) = item { of(&item.tree, None, &modules) } else { Vec::new() };
     items.iter().flat_map(of_item).collect()
 }
 

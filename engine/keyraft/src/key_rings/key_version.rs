@@ -70,7 +70,10 @@ impl fmt::Debug for KeyVersion {
 }
 
 /// The ring of a key, and its version there. None for any other object.
-pub fn version_of(algorithm: Option<KeyAlgorithm>, attributes: &Attributes) -> Option<(Name, KeyVersion)> {
+pub(crate) fn version_of(
+    algorithm: Option<KeyAlgorithm>,
+    attributes: &Attributes,
+) -> Option<(Name, KeyVersion)> {
     let RingVersion { ring, number, random } = RingVersion::of(algorithm, attributes)?;
     Some((ring, KeyVersion::new(number, random)))
 }
