@@ -34,6 +34,17 @@ pub struct Restored {
 impl MemberOptions {
     /// Lets [`MemberOptions::restore_group`] use a backup that [no quorum has confirmed](Error::UnconfirmedBackup). The
     /// group may then lack keys and revocations from before the date of the backup.
+    ///
+    /// ```
+    /// # doc_group::with_member(async |lost| {
+    /// # let backup = lost.group().admin().backup_to_file("keys.backup").await?;
+    /// # lost.stop().await;
+    /// # let options = doc_group::options("new");
+    /// let options = options.accept_unconfirmed_backup();
+    /// let (_member, restored) = options.restore_group("keys.backup", std::fs::read("recovery.key")?).await?;
+    /// assert_eq!(restored.summary, backup.summary);
+    /// # Ok(()) });
+    /// ```
     #[must_use]
     pub fn accept_unconfirmed_backup(mut self) -> Self {
         self.accepts_unconfirmed_backup = true;
