@@ -108,6 +108,6 @@ mod tests {
     fn name_in_advice_is_one_argument() {
         let arguments = ["berlin-2", "b 2; touch ran", "it's $HOME", "--help"]
             .map(|name| super::accept_command(name).replace("keyraft token accept ", ""));
-        assert_eq!(arguments, ["berlin-2", "'b 2; touch ran'", r"'it'\''s $HOME'", "-- --help"]);
+        assert_eq!(arguments, ["berlin-2", "'b 2; touch ran'", r#""it's "'$HOME'"#, "-- --help"]);
     }
 }
