@@ -14,7 +14,7 @@ mod wait; // timeouts
 pub use connector::{Connector, Resolver, look_up};
 pub use pending_connect::PendingConnect;
 pub use remote::Credentials;
-pub use sockets::{MemberAddress, Sockets, run_blocking};
+pub use sockets::Sockets;
 
 use crate::CallError;
 use keyraft_core::clock::Clock;
@@ -31,9 +31,35 @@ use rustix::net::SocketAddrUnix;
 use socket::Socket;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use wait::{DeadlineStream, Deadlines};
+
+/// The address of a member.
+#[derive(Clone, Debug, derive_more::Display)]
+pub enum MemberAddress {
+    /// A socket on this machine.
+    #[display("{}", _0.display())]
+    Socket(PathBuf),
+    /// `host:port`, with the application's credentials.
+    #[display("{_0}")]
+    HostPort(String, Credentials),
+}
+
+/// Runs a future that only waits for [`Sockets`] to its end on this thread.
+pub fn run_blocking<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    let mut context = Context::from_waker(Waker::noop());
+    loop {
+        // The first poll completes it, because every step blocks until it is done.
+        if let Poll::Ready(output) = future.as_mut().poll(&mut context) {
+            return output;
+        }
+        std::thread::yield_now();
+    }
+}
 
 /// The two kinds of connection.
 #[derive(Debug)]

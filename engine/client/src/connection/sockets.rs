@@ -1,6 +1,6 @@
 //! The failover's [`Io`] over blocking sockets, for programs in which keyraft runs no threads.
 
-use super::Credentials;
+use super::MemberAddress;
 use super::pool::{ConnectionPool, UNLIMITED};
 use crate::CallError;
 use crate::failover::{Attempt, AttemptResult, Io};
@@ -9,24 +9,10 @@ use keyraft_core::clock::Clock;
 use keyraft_protocol::ClientRequest;
 use parking_lot::Mutex;
 use std::fmt;
-use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// The address of a member.
-#[derive(Clone, Debug, derive_more::Display)]
-pub enum MemberAddress {
-    /// A socket on this machine.
-    #[display("{}", _0.display())]
-    Socket(PathBuf),
-    /// `host:port`, with the application's credentials.
-    #[display("{_0}")]
-    HostPort(String, Credentials),
-}
-
-/// Blocking connections to the members of a group. Its futures block the thread: use [`run_blocking`].
+/// Blocking connections to the members of a group. Its futures block the thread: use [`super::run_blocking`].
 pub struct Sockets {
     members: Vec<Member>,
     log: fn(&dyn fmt::Display),
@@ -159,19 +145,6 @@ impl Io for Sockets {
 
     fn clear_problem(&self, member: usize) {
         *self.members[member].last_problem.lock() = None;
-    }
-}
-
-/// Runs a future that only waits for [`Sockets`] to its end on this thread.
-pub fn run_blocking<T>(future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    let mut context = Context::from_waker(Waker::noop());
-    loop {
-        // The first poll completes it, because every step blocks until it is done.
-        if let Poll::Ready(output) = future.as_mut().poll(&mut context) {
-            return output;
-        }
-        std::thread::yield_now();
     }
 }
 

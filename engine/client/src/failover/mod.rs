@@ -29,12 +29,11 @@ use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
 use keyraft_protocol::{Answer, ClientRequest, RetryAdvice, SlotAnswer, SlotCall};
 use parking_lot::Mutex;
-use pending_call::PendingCall;
+use pending_call::{PendingCall, UnconfirmedAnswer};
 use refresh::CurrentServers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use unconfirmed::UnconfirmedAnswer;
 
 /// Pause if no member answers. It doubles up to the maximum below.
 const PAUSE_MIN: Duration = Duration::from_millis(10);

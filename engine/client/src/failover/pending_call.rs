@@ -3,9 +3,9 @@
 use super::error::GroupCallError;
 use crate::health::{CallClass, LostMembers};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::UseKind;
+use keyraft_core::domain::{LogIndex, UseKind};
 use keyraft_core::limits::CIPHER_OVERHEAD_MAX_BYTES;
-use keyraft_protocol::{Answer, ClientRequest, InDoubt, SlotRequest, ValueCall};
+use keyraft_protocol::{Answer, ClientRequest, InDoubt, SlotAnswer, SlotRequest, ValueCall};
 use std::time::{Duration, Instant};
 
 /// The result of a call, and whether an attempt may have been executed although its answer was lost.
@@ -146,6 +146,33 @@ impl PendingCall {
             error => error,
         });
         GroupCallResult { answer, answer_lost: self.answer_lost }
+    }
+}
+
+/// The result of a search at a member without a primary, or of a read there that is older than what this client has seen.
+#[derive(Clone, Copy)]
+pub(super) struct UnconfirmedAnswer {
+    pub index: LogIndex,
+    pub is_empty: bool,
+}
+
+impl UnconfirmedAnswer {
+    /// None for all other answers, and if the request names its member.
+    pub fn of(request: &ClientRequest, answer: &Answer) -> Option<Self> {
+        let reply = match (request, answer) {
+            (_, Answer::Slot(reply)) => reply,
+            (ClientRequest::Operator(call), Answer::Operator { reply, .. }) if call.at.member.is_none() => {
+                reply
+            }
+            _ => return None,
+        };
+        let is_empty = match &reply.answer {
+            SlotAnswer::Found { objects, .. } => objects.is_empty(),
+            SlotAnswer::Partitions(partitions) => partitions.is_empty(),
+            SlotAnswer::Record(_) | SlotAnswer::Records(_) => false,
+            _ => return None,
+        };
+        reply.may_be_stale.then_some(Self { index: reply.index, is_empty })
     }
 }
 

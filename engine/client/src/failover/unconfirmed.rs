@@ -3,40 +3,12 @@
 
 use super::error::GroupCallError;
 use super::io::Io;
-use super::pending_call::PendingCall;
+use super::pending_call::{PendingCall, UnconfirmedAnswer};
 use super::servers::{NextStep, Servers};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::LogIndex;
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, SlotAnswer};
+use keyraft_protocol::{Answer, ApiError, FailureKind};
 use std::collections::VecDeque;
-
-/// The result of a search at a member without a primary, or of a read there that is older than what this client has seen.
-#[derive(Clone, Copy)]
-pub(super) struct UnconfirmedAnswer {
-    pub index: LogIndex,
-    pub is_empty: bool,
-}
-
-impl UnconfirmedAnswer {
-    /// None for all other answers, and if the request names its member.
-    pub fn of(request: &ClientRequest, answer: &Answer) -> Option<Self> {
-        let reply = match (request, answer) {
-            (_, Answer::Slot(reply)) => reply,
-            (ClientRequest::Operator(call), Answer::Operator { reply, .. }) if call.at.member.is_none() => {
-                reply
-            }
-            _ => return None,
-        };
-        let is_empty = match &reply.answer {
-            SlotAnswer::Found { objects, .. } => objects.is_empty(),
-            SlotAnswer::Partitions(partitions) => partitions.is_empty(),
-            SlotAnswer::Record(_) | SlotAnswer::Records(_) => false,
-            _ => return None,
-        };
-        reply.may_be_stale.then_some(Self { index: reply.index, is_empty })
-    }
-}
 
 impl<I: Io> Servers<I> {
     /// Asks the members that were not `asked` yet. Returns the first confirmed result, or else that of the newest

@@ -1,9 +1,6 @@
 //! Revocations, and the machines of members that may not have applied them.
 
-use super::{
-    ApplicationName, Certification, ClientChange, ClientRole, LoginMethod, ManagementChange, MemberId, Name,
-    ObjectId, PartitionChange, Principal, Role,
-};
+use super::{ApplicationName, MemberId, Name, ObjectId, Principal, Role};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -51,41 +48,6 @@ pub enum Revocation {
     /// A key has a new version that permits less.
     #[display("a restriction of object {_0}")]
     Restriction(ObjectId),
-}
-
-impl ManagementChange {
-    /// What it can take away, for the state and for its sender, who then asks whether that is final. Only the state
-    /// knows whether a lower role or a login by PIN is a change at all.
-    pub fn revocation(&self) -> Option<Revocation> {
-        use {ManagementChange as C, PartitionChange as P};
-        Some(match self {
-            C::Partition(name, P::Purge(_)) => Revocation::Purge(name.clone()),
-            C::Partition(name, P::Move(_, to)) if to != name => Revocation::Move(name.clone()),
-            C::Partition(name, P::Delete) => Revocation::Partition(name.clone()),
-            C::Partition(name, P::Revoke(client) | P::Grant(client, ClientRole::User)) => {
-                Revocation::Role(client.clone(), name.clone())
-            }
-            C::SetLogin { client, method: LoginMethod::Pin }
-            | C::RevokeOldKeys(client)
-            | C::Client(client, ClientChange::Renew(_, None)) => Revocation::Credential(client.clone()),
-            C::RemoveOperator(name) | C::SuspendOperator(name) | C::SetOperatorScope(name, _) => {
-                Revocation::Operator(name.clone())
-            }
-            C::Certify(name, _, purpose) => return purpose.revocation(name),
-            _ => return None,
-        })
-    }
-}
-
-impl Certification {
-    /// What a new TLS key takes away from the client or the operator with this name.
-    pub fn revocation(&self, name: &Name) -> Option<Revocation> {
-        match self {
-            Self::ReplaceClient { keep_old: false } => Some(Revocation::Credential(name.clone())),
-            Self::ReplaceOperator => Some(Revocation::Operator(name.clone())),
-            Self::ReplaceClient { keep_old: true } | Self::AddClient { .. } | Self::AddOperator(_) => None,
-        }
-    }
 }
 
 /// What an operator states about the machine of a removed member. The order of the variants is the log format.

@@ -8,7 +8,7 @@ use crate::domain::name::{ApplicationName, Name};
 use crate::domain::quota::Resource;
 use crate::domain::{
     ApprovalRule, ClientChange, ClientRole, Fingerprint, OperatorRole, OperatorScope, PartitionChange,
-    RuleScope,
+    Revocation, RuleScope,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -114,6 +114,15 @@ pub enum Certification {
 }
 
 impl Certification {
+    /// What a new TLS key takes away from the client or the operator with this name.
+    pub fn revocation(&self, name: &Name) -> Option<Revocation> {
+        match self {
+            Self::ReplaceClient { keep_old: false } => Some(Revocation::Credential(name.clone())),
+            Self::ReplaceOperator => Some(Revocation::Operator(name.clone())),
+            Self::ReplaceClient { keep_old: true } | Self::AddClient { .. } | Self::AddOperator(_) => None,
+        }
+    }
+
     /// The command that asks for it, for logs and audit records.
     pub fn label(&self) -> &'static str {
         match self {
@@ -124,6 +133,28 @@ impl Certification {
 }
 
 impl ManagementChange {
+    /// What it can take away, for the state and for its sender, who then asks whether that is final. Only the state
+    /// knows whether a lower role or a login by PIN is a change at all.
+    pub fn revocation(&self) -> Option<Revocation> {
+        use {ManagementChange as C, PartitionChange as P};
+        Some(match self {
+            C::Partition(name, P::Purge(_)) => Revocation::Purge(name.clone()),
+            C::Partition(name, P::Move(_, to)) if to != name => Revocation::Move(name.clone()),
+            C::Partition(name, P::Delete) => Revocation::Partition(name.clone()),
+            C::Partition(name, P::Revoke(client) | P::Grant(client, ClientRole::User)) => {
+                Revocation::Role(client.clone(), name.clone())
+            }
+            C::SetLogin { client, method: LoginMethod::Pin }
+            | C::RevokeOldKeys(client)
+            | C::Client(client, ClientChange::Renew(_, None)) => Revocation::Credential(client.clone()),
+            C::RemoveOperator(name) | C::SuspendOperator(name) | C::SetOperatorScope(name, _) => {
+                Revocation::Operator(name.clone())
+            }
+            C::Certify(name, _, purpose) => return purpose.revocation(name),
+            _ => return None,
+        })
+    }
+
     /// The name of its kind, for logs and audit records.
     pub fn label(&self) -> &'static str {
         match self {
