@@ -8,7 +8,6 @@ mod queue; // hands those connections out
 mod remote; // TLS with a client certificate
 mod socket; // a descriptor that the application may close
 mod sockets; // the failover's `Io` over these connections
-mod std_io; // a socket as `Read` and `Write`
 mod wait; // timeouts
 
 pub use connector::{Connector, Resolver, look_up};

@@ -4,7 +4,6 @@
 
 use super::Connector;
 use super::socket::Socket;
-use super::std_io::timeout_error;
 use super::wait::{DeadlineStream, Deadlines};
 use crate::tcp;
 use crate::tls::{self, OwnCertificate, Renewed};
@@ -20,8 +19,9 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ClientConnection};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
 /// An application's certificate and key. Clones share them. Never printed.
@@ -212,5 +212,27 @@ impl Pipe for TlsStream {
 
     fn receive(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         self.tls.receive(bytes).map_err(timeout_error)
+    }
+}
+
+/// The kernel reports a timeout as `WouldBlock`, which the TLS library takes for "no data yet".
+fn timeout_error(error: io::Error) -> io::Error {
+    if error.kind() == io::ErrorKind::WouldBlock { io::ErrorKind::TimedOut.into() } else { error }
+}
+
+/// The TLS library needs a reader and a writer.
+impl Read for DeadlineStream<Socket> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        self.receive(bytes).map_err(timeout_error)
+    }
+}
+
+impl<S: AsFd> Write for DeadlineStream<S> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.send(bytes).map_err(timeout_error)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

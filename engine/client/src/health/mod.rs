@@ -3,7 +3,6 @@
 
 mod call_class; // the timeout of a call, depending on the operation
 mod hedge; // when a call is also sent to another member
-mod losses; // limits how many members one request can crash
 mod member; // the health of one member
 mod outlier_detection; // detects members that are slower than the others
 mod retry_decision; // interprets errors
@@ -11,8 +10,7 @@ mod tracker; // all members, and how many can be ejected at the same time
 
 pub use call_class::CallClass;
 pub use hedge::hedge_delay;
-pub use losses::LostMembers;
-pub use retry_decision::{RetryDecision, evaluate_error};
+pub use retry_decision::{LostMembers, RetryDecision, evaluate_error};
 pub use tracker::HealthTracker;
 
 use keyraft_core::limits;

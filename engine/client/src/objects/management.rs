@@ -1,9 +1,13 @@
-//! Reads and changes the host configurations of a group. Only operators may do that.
+//! What only operators do: stored changes, certificates, the settings, and the fingerprints and owners of keys.
 
 use super::{ObjectClient, SendRequest};
-use keyraft_core::domain::{Certification, ManagementChange, Name};
+use keyraft_core::domain::{
+    ApplicationName, AttributeType, AttributeValue, Certification, KeyFingerprint, ManagementChange, Name,
+    ObjectId,
+};
+use keyraft_core::limits;
 use keyraft_protocol::typed::{self, Certified, TypedRequest};
-use keyraft_protocol::{ApiError, Enrollment, GroupSettings};
+use keyraft_protocol::{ApiError, Enrollment, GroupSettings, KeyManagement, SlotAnswer, SlotRequest};
 
 impl<R: SendRequest> ObjectClient<R> {
     /// Makes a change, once however often its request has to be repeated.
@@ -42,6 +46,34 @@ impl<R: SendRequest> ObjectClient<R> {
     /// The group refuses it, or does not answer in time.
     pub async fn settings(&self) -> Result<GroupSettings, ApiError> {
         self.request(typed::settings()).await
+    }
+
+    /// The fingerprint of each of these existing or kept objects, in the same order.
+    ///
+    /// # Errors
+    /// This client is no operator, or the group does not answer in time.
+    pub async fn fingerprints(&self, objects: &[ObjectId]) -> Result<Vec<KeyFingerprint>, ApiError> {
+        let mut all = Vec::new();
+        while all.len() < objects.len() {
+            let rest = objects[all.len()..].iter().copied();
+            let asked = Vec::from_iter(rest.take(limits::FINGERPRINTS_PER_REQUEST_MAX));
+            let count = asked.len();
+            match self.call(SlotRequest::Manage(KeyManagement::ListFingerprints(asked))).await?.body.answer {
+                SlotAnswer::Fingerprints(page) if (1..=count).contains(&page.len()) => all.extend(page),
+                _ => return Err(ApiError::unexpected_answer()),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Makes a client the owner of a registered key, so that it can fetch the key and no other client can. Only for
+    /// operators.
+    ///
+    /// # Errors
+    /// The key or the client does not exist, the key was not registered, or the group does not answer in time.
+    pub async fn release_key(&self, key: ObjectId, client: &ApplicationName) -> Result<(), ApiError> {
+        let owner = [(AttributeType::OWNER, AttributeValue::Bytes(client.to_string().into_bytes()))];
+        self.set_attributes(key, &owner.into()).await
     }
 
     async fn request<T>(&self, typed: TypedRequest<T>) -> Result<T, ApiError> {

@@ -5,11 +5,9 @@ mod batch; // several objects at once
 pub mod ecdsa; // the formats of ECDSA signatures
 mod encapsulation; // ML-KEM
 mod encryption; // IVs that tokens generate
-mod fingerprints; // the fingerprints of objects
 mod key_copy; // copies between groups
-mod key_release; // gives a registered key to its client
 mod long_data; // MACs and AES-GCM in parts
-mod management; // host configurations
+mod management; // what only operators do
 mod mechanism; // mechanisms by name
 mod new_names; // the names that operators may create
 pub mod pair; // which two keys form a pair

@@ -7,9 +7,8 @@ pub mod backup; // the moment of a backup
 pub mod ceremony; // the ceremonies of a locked group
 mod clients; // clients, partitions and host configurations
 mod cloning; // replication without a shared SMK
-pub mod cloning_domain; // names of cloning domains
+pub mod cloning_domain; // cloning domains, and the members that share them
 pub mod conflict; // what a member with another history knows
-mod domain_overlap; // which members have cloning domains in common
 mod finality; // revocations, and the machines that may lack them
 pub mod group; // a group and its members
 mod host_port; // addresses as text
@@ -38,13 +37,12 @@ pub use backup::BackupPoint;
 pub use ceremony::{CeremonyId, CeremonyPurpose, Receiver, TokenReport, list_ways_out};
 pub use client::{CertificateUse, ClientCertificate, ClientChange, ClientDetails, KeyDefaults, NewClient};
 pub use cloning::{CloneRecipients, ClonedKey, CloningKey, Replication};
-pub use cloning_domain::DomainId;
+pub use cloning_domain::{DomainId, DomainTable};
 pub use conflict::{
     ConflictReport, ConflictingObject, HistoryDigest, ObjectDifference, Permission, Position,
     conflict_advice, unlisted_differences,
 };
 pub use digest_info::digest_info;
-pub use domain_overlap::DomainTable;
 pub use finality::{AbsentMachine, JoinSecretCheck, MachineSecrets, MachineState, Revocation};
 pub use group::{CeremonyRecovery, InviteId, LeaveReason, RecoveryCopies, RecoveryCopy, list_recovery_keys};
 pub use host_config::{Cluster, HostConfig, HostSettings, PoolSize, Ports, Server};
