@@ -1,5 +1,14 @@
 //! The client side of a group: connections to members, their health, load balancing, and failover. It starts
 //! no threads and needs no async runtime, because the PKCS#11 module runs inside other programs.
+//!
+//! A call passes through four layers. [`objects`] and [`session`] turn what the caller wants into requests, with
+//! request ids and a login. [`failover`] repeats each request until a member answers it. It asks [`balance`] for the
+//! order of the members, and tells [`health`] how each attempt has ended. A [`Connection`] carries one attempt.
+//! Beside them, [`topology`] and [`trust`] keep the list of members and their keys up to date.
+//!
+//! Without threads there are no heartbeats, so a client learns about members only while it makes a call. The upper
+//! layers are async all the same, because the simulator and the members run them on their runtime. Over [`Sockets`],
+//! each step blocks, and [`run_blocking`] runs the future to its end.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

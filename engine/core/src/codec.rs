@@ -1,5 +1,25 @@
 //! The only place that encodes and decodes values: bincode 2 with serde, preceded by a format version.
-//! Decoding limits its input, checks the version and refuses trailing bytes.
+//!
+//! Log entries, checkpoints, envelopes and messages need one compact encoding. It must work with serde, because
+//! openraft's types do. Decoding what an unauthenticated caller has sent must have limits, and the bytes must not
+//! change with an update of the library.
+//!
+//! This file uses bincode's standard configuration: little endian, and numbers of variable length. A value with
+//! another version byte is refused, with a message that says what to do. Every decode has a length limit, which also
+//! applies to the lengths that the input claims, and remaining bytes are an error. The encoding does not describe
+//! itself. So the order of variants and fields is part of the format, types use no serde feature that needs a format
+//! like JSON, and a struct that has to grow gets [`numbered`] fields.
+//!
+//! bincode 2.0.1 is small, fast and widely used, and has no known vulnerability, but its authors have stopped working
+//! on it. RUSTSEC-2025-0141 marks every version as unmaintained, so deny.toml lists that advisory as an exception.
+//! Version 3.0.0 is a placeholder that does not compile, so the version requirement must never use `>=`. The risk is
+//! small, because bincode has little code, only its features `std` and `serde` are enabled, and its input is limited
+//! here.
+//!
+//! The first choice for a replacement is postcard, whose format is documented. wincode has a compatible layout, but
+//! is young and has its own derive macro. bitcode's format changes between versions, and rkyv has a different model.
+//! Tests contain the encoded bytes of each record and message, so a replacement must write the same bytes, or use a
+//! new version byte.
 
 pub mod numbered; // structs that can gain a field
 

@@ -1,5 +1,14 @@
-//! Load balancing: orders the available members, best first. A pure function of configuration, health and
-//! load; times and random numbers are arguments. Each policy has its own file.
+//! Load balancing: orders the members for a call, best first. It is a pure function of configuration, health and
+//! load, so times and random numbers are arguments.
+//!
+//! The result is an order and not a single choice, because the failover needs the next member as soon as one fails.
+//! The cluster and the health of a member come first: those of the serving cluster precede the others, and suspected
+//! or ejected members come last. A policy only ranks the members that are equal in those respects, so no policy can
+//! send calls to a member that is down while another one serves. Each policy has its own file.
+//!
+//! A client sees only its own calls. The default policy therefore compares two random members, so that many clients
+//! do not all choose the same one. A readmitted member gets a share that grows slowly, and a retry budget keeps
+//! retries from multiplying the load of a group that is already overloaded.
 
 mod budget; // limits retries
 mod burst; // keeps the calls of a single busy caller at one member

@@ -1,5 +1,10 @@
 //! A blocking connection to one member, over its Unix socket or over TLS with a client certificate. It
 //! executes one call at a time. After an error its owner drops it and opens a new one.
+//!
+//! The connection lives in a process that keyraft does not own. So it starts no thread, every read and write has a
+//! deadline, and it checks before a call that the application has not closed its descriptor and given the number to a
+//! file of its own. A member sends signs of life during a long call, which lets a caller tell a slow token from a
+//! dead member without a long timeout.
 
 mod connector; // looks names up, and decides in which order addresses are tried
 mod pending_connect; // connects without blocking

@@ -5,6 +5,12 @@
 //! Everything that sends requests to a group uses this code: the PKCS#11 module, the command line program,
 //! the library, and the simulated clients of the tests. They differ in their [`Io`]. A client has no threads
 //! of its own, so it learns about members only from its calls.
+//!
+//! A call runs in rounds. Each round tries the members in the order of the load balancing, and a growing pause
+//! separates the rounds, so a call outlasts an election. Three rules keep repetition from doing harm. If the answer
+//! to a change was lost, a later refusal does not prove that nothing happened, so the result is reported as unknown.
+//! A request under which members were lost may have crashed them, so it goes to only a limited number. And an answer
+//! from a member without a quorum may be outdated, so the other members are asked before the caller gets it.
 
 mod error; // why a call has no answer
 mod hedge; // a second attempt while the first member is silent

@@ -1,5 +1,12 @@
-//! The health of each member, as observed by a client from the results of its calls. Pure: times are
-//! arguments.
+//! The health of each member, as a client observes it from the results of its calls. Pure: times are arguments.
+//!
+//! A member is ejected when its connections break, when it is silent, or when it answers with errors or much more
+//! slowly than the others. The time of an ejection doubles with each one. After it, one caller at a time probes the
+//! member, so that a dead member delays one call and not all of them.
+//!
+//! An error that every member would return says nothing about the member that has returned it. Slow answers count
+//! only within a class of similar calls. At most half of the members are ejected for errors or slow answers, and
+//! never the last healthy one, because the cause may be the client or its requests.
 
 mod call_class; // the timeout of a call, depending on the operation
 mod hedge; // when a call is also sent to another member

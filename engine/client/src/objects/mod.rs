@@ -1,5 +1,9 @@
 //! Creates, finds, reads, uses and deletes the token objects of a group, with calls to the virtual slot by an
 //! operator or by a user who is logged in. It needs no async runtime: [`SendRequest`] does the waiting.
+//!
+//! [`ObjectClient`] is to the library and the commands what the PKCS#11 module is to applications. It builds the
+//! templates and mechanisms that a program would pass to the module, and sends the same requests. So members have one
+//! path for every interface, and a key does not show which one has created it.
 
 mod batch; // several objects at once
 pub mod ecdsa; // the formats of ECDSA signatures

@@ -1,6 +1,11 @@
 //! What a client keeps between its calls to the virtual slot: its request ids, the highest index that it has seen,
 //! and its login. The PKCS#11 module, the library, the command line, KMIP and the simulated applications differ
 //! only in their [`SendRequest`]. No lock is held during a call.
+//!
+//! No member has to remember a client, so the loss of a member costs no login. Each call brings what the member
+//! needs. The *request id* lets the group execute a change once, and the watermark tells it which results it may
+//! forget. The *seen index* keeps a member that is behind from showing the client an older state than it has seen.
+//! The *ticket* proves the login to any member.
 
 mod deletions; // the objects that are known to be deleted (pure)
 mod login; // tickets, and PINs that wait for a member

@@ -1,5 +1,12 @@
-//! Basic data types: identifiers, keys, attributes, objects, members. They have no behaviour except
-//! validation.
+//! The data that the log, the messages and the tokens have in common: identifiers, keys, attributes, objects, members
+//! and clients.
+//!
+//! A type belongs here if the state machine and the protocol both need it, because neither crate uses the other. Its
+//! methods validate it and say what follows from its own fields, and need neither the state nor a token. So a client,
+//! a member and the state machine come to the same result about it.
+//!
+//! Most of these types are stored in the log or sent between releases, and their encoding is the order of their
+//! fields and variants. A released type therefore never changes. CONTRIBUTING.md explains how to extend one.
 
 mod approval; // rules that demand several operators
 pub mod audit; // options for the audit log

@@ -1,4 +1,9 @@
 //! Clients: who they are, how they reach the group, and what they may do.
+//!
+//! A client is known by the TLS key of its certificate, or by its user id at a member's socket. It has a role in each
+//! of its partitions, and quotas. A host configuration tells it which servers to use. Nearly all of this is changed
+//! by one type, `ManagementChange`, so that one request carries, authorizes and records such a change, and the state
+//! machine applies it once.
 
 pub mod client; // the settings and certificates of clients
 pub mod host_config; // the servers that an application uses

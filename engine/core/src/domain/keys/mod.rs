@@ -1,4 +1,7 @@
 //! Keys and other objects, with their types and attributes.
+//!
+//! An object has two parts. Its record has the attributes that an application may learn. The key itself exists
+//! outside a token only in wrapped form. Both are encrypted together into an envelope before they enter the log.
 
 pub mod attribute; // attributes
 pub mod attribute_record; // the record of an object
