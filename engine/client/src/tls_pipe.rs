@@ -41,7 +41,6 @@ impl TlsSession {
 
 /// A socket with a TLS session.
 pub struct TlsPipe<S> {
-    /// The socket.
     pub socket: S,
     session: TlsSession,
     records: Vec<u8>,

@@ -12,9 +12,7 @@ use toml_parser::lexer::TokenKind;
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}: {why}{}", String::from_iter(.hint.iter().map(|hint| format!(": {hint}"))))]
 pub struct TomlError {
-    /// Its number.
     pub line: usize,
-    /// The fault.
     pub why: String,
     /// What helps, if the line shows a likely cause.
     pub hint: Option<String>,

@@ -16,27 +16,16 @@ pub enum AtomicFileError {
     /// It is damaged, too long, or has another version.
     #[error("{}: {source}", path.display())]
     Damaged {
-        /// The file.
         path: PathBuf,
         /// What is wrong.
         source: CodecError,
     },
     /// Other users may read it.
     #[error("{} can be read by others (mode {mode:o}): run chmod 600 on it", path.display())]
-    Open {
-        /// The file.
-        path: PathBuf,
-        /// Its mode.
-        mode: u32,
-    },
+    Open { path: PathBuf, mode: u32 },
     /// The operating system refused.
     #[error("{}: {source}", path.display())]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// Its error.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
 }
 
 /// True if a file with a secret is open to everybody, or to a Unix group that this process is not in. Kubernetes opens

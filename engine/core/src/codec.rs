@@ -168,7 +168,6 @@ pub fn write<T: Serialize>(
     }
 }
 
-/// Encodes a secret.
 pub fn encode_secret<T: Serialize>(value: &T) -> Result<Zeroizing<Vec<u8>>, CodecError> {
     encode_secret_after(&[], value, usize::MAX)
 }

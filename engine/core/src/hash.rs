@@ -27,7 +27,6 @@ impl Sha2 {
         Some(Self(Context::new(function)))
     }
 
-    /// Adds a part.
     pub fn update(&mut self, part: &[u8]) {
         self.0.update(part);
     }

@@ -55,9 +55,7 @@ pub fn normalize_search(template: &mut Attributes) {
     }
 }
 
-/// A private key.
 pub struct PrivateKey {
-    /// Its type.
     pub algorithm: KeyAlgorithm,
     /// The values of its [`KeyAlgorithm::value_attributes`]. A missing CKA_SEED or CKA_VALUE is empty.
     pub values: Vec<Zeroizing<Vec<u8>>>,

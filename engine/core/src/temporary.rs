@@ -83,7 +83,6 @@ impl TemporaryPath {
         Self::directory(random_path(parent, "keyraft-")?)
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -19,7 +19,6 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
 pub(crate) use client_requests;
 
 requests! {
-    /// A request.
     #[derive(Clone, Debug, Serialize, Deserialize)]
     pub enum ApprovalCall -> RequestInfo<'_>, within ClientRequest::Approval {
         /// The rules as the member knows them, also without a quorum.

@@ -44,14 +44,12 @@ pub struct AuditHeadUpdate {
     pub previous: Option<AuditHead>,
     /// True if the sender's chain leads from `previous` to `head`.
     pub continues: bool,
-    /// The new head.
     pub head: AuditHead,
 }
 
 /// What a member holds about the audit log of another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldAuditHeads {
-    /// The latest head.
     pub latest: Option<AuditHead>,
     /// Earlier heads that the log did not continue. Each shows that its files were changed.
     pub abandoned: Vec<AuditHead>,
@@ -131,7 +129,6 @@ impl Display for AuditDetails {
 }
 
 impl AuditDetails {
-    /// Adds a field.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Display) -> Self {
         self.0.push((name, value.to_string()));

@@ -224,7 +224,6 @@ pub enum Answer {
     Operator {
         /// The member that executed the call.
         by: MemberId,
-        /// Its answer.
         reply: Box<SlotReply>,
     },
     /// The answer to Topology.

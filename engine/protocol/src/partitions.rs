@@ -41,7 +41,6 @@ pub struct CallTarget {
     /// At this member. If None, any in-sync member uses a key, and the member that received the call answers
     /// questions. Changes are made by the whole group.
     pub member: Option<MemberId>,
-    /// In this partition.
     pub partition: PartitionId,
 }
 
@@ -88,7 +87,6 @@ impl From<EncodedTarget> for CallTarget {
 /// A partition in `partition list`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionRow {
-    /// Its number.
     pub id: PartitionId,
     pub name: Name,
     /// The label of its token.

@@ -71,7 +71,6 @@ requests! {
         /// Stores or deletes a value.
         Write {
             change: Change,
-            /// The value's name.
             name: String,
             /// Its new content. None deletes it.
             data: Option<SecretBytes>,
@@ -116,7 +115,6 @@ requests! {
 /// Why a request about values is refused whatever the group contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidValue {
-    /// The name is empty.
     #[error("the name of a value must not be empty")]
     EmptyName,
     /// The name or the prefix has this many bytes.
@@ -228,10 +226,8 @@ pub struct ValuePage {
     pub next: Option<Position>,
 }
 
-/// A change of a value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ValueChange {
-    /// The value's name.
     pub name: String,
     /// The revision of the change. Several values can change with the same one.
     pub revision: Revision,
@@ -248,7 +244,6 @@ impl ValueChange {
     }
 }
 
-/// A page of changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangePage {
     /// Ascending by revision, and then by name.

@@ -65,7 +65,6 @@ impl Ranking {
 struct Candidate {
     /// Its index in the caller's configuration.
     member: usize,
-    /// Its weight.
     weight: u32,
     /// Calls of the requested class that are in progress there.
     pending: u32,

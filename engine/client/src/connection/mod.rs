@@ -41,7 +41,6 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use wait::{DeadlineStream, Deadlines};
 
-/// The address of a member.
 #[derive(Clone, Debug, derive_more::Display)]
 pub enum MemberAddress {
     /// A socket on this machine.
@@ -84,7 +83,6 @@ impl Stream {
         Ok(Self::Local(Spinning::new(DeadlineStream::new(socket, deadlines))))
     }
 
-    /// Sets the timeouts.
     fn set_deadlines(&mut self, deadlines: Deadlines) {
         match self {
             Self::Local(local) => local.socket.deadlines = deadlines,
@@ -358,7 +356,6 @@ fn handshake_deadlines(limit: Duration) -> Deadlines {
 /// What a member sends while a request is in progress.
 #[derive(Debug)]
 pub enum Received {
-    /// The answer.
     Answer(Answer),
     /// The request is being processed.
     Working,

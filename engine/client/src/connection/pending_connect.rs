@@ -31,7 +31,6 @@ enum Stage {
     Connecting(Connecting),
     /// The machine has answered, and the TLS handshake has begun. The process has not answered yet.
     Handshaking(Connecting, Box<Handshake>),
-    /// Finished.
     Finished,
 }
 

@@ -25,7 +25,6 @@ const WAIT_AFTER_HEDGE_MIN: Duration = Duration::from_millis(1);
 
 /// The connections to one member.
 pub(super) struct ConnectionPool {
-    /// The member's address.
     pub address: MemberAddress,
     /// The number of its connections.
     pub size: PoolSize,

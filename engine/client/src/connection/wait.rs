@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 /// The deadline of a call, and the timeout for each byte.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadlines {
-    /// The deadline.
     pub deadline: Instant,
     /// The longest time between two bytes.
     pub byte_timeout: Duration,
@@ -55,9 +54,7 @@ impl WaitLimit {
 /// A blocking socket whose waits end at deadlines, even if signals interrupt them.
 #[derive(Debug)]
 pub(super) struct DeadlineStream<S> {
-    /// The socket.
     pub stream: S,
-    /// The timeouts.
     pub deadlines: Deadlines,
     receive_timeout: SocketTimeout,
     send_timeout: SocketTimeout,

@@ -60,9 +60,7 @@ pub trait Io: Send + Sync + Sized {
 
 /// One attempt to have a request executed by a member.
 pub struct Attempt<'a> {
-    /// The member.
     pub member: usize,
-    /// The request.
     pub request: &'a ClientRequest,
     /// The end of the whole call.
     pub deadline: Instant,
@@ -85,7 +83,6 @@ pub struct Hedge<'a> {
     pub attempt: Pin<&'a mut (dyn Future<Output = bool> + Send)>,
 }
 
-/// The result of an attempt.
 #[derive(Debug)]
 pub struct AttemptResult {
     /// How it ended.

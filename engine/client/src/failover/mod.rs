@@ -47,7 +47,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// How long members that do not respond are still considered after others have refused this application.
 const REFUSAL_WAIT: Duration = Duration::from_secs(2);
 
-/// A client of a group.
 pub struct GroupClient<I> {
     servers: CurrentServers<I>,
     replay_bytes_max: usize,

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 /// The result of a call, and whether an attempt may have been executed although its answer was lost.
 #[derive(Debug)]
 pub struct GroupCallResult<A = Answer> {
-    /// The answer.
     pub answer: Result<A, GroupCallError>,
     /// The answer to an attempt was lost: it may have been executed.
     pub answer_lost: bool,

@@ -70,7 +70,6 @@ pub(super) struct MemberHealth {
     last_contact: Option<Instant>,
     /// Set from a hedged call until the next sign of life or the ejection.
     suspicion: Option<Suspicion>,
-    /// Its response times.
     pub response_times: ResponseTimes,
 }
 
@@ -150,7 +149,6 @@ impl MemberHealth {
         self.suspicion.is_some_and(|suspicion| suspicion.is_probe_due(now))
     }
 
-    /// Its cluster.
     pub fn cluster(&self) -> usize {
         self.cluster
     }

@@ -64,9 +64,7 @@ impl Class {
 pub struct Call {
     /// The member's index in the caller's configuration.
     pub member: usize,
-    /// Its class.
     pub class: Class,
-    /// Its start.
     pub started: Instant,
     /// The number of calls in progress there when it started, including itself.
     concurrent_calls: u32,
@@ -104,7 +102,6 @@ pub enum HealthState {
     Ejected,
     /// It is down, and a caller may check now whether it is back: see [`HealthTracker::begin_probe`].
     ProbeDue,
-    /// It is down.
     Down,
 }
 

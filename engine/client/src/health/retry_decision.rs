@@ -54,7 +54,6 @@ pub fn evaluate_error(failure: &ApiError) -> (CallOutcome, RetryDecision) {
 pub struct LostMembers(u8);
 
 impl LostMembers {
-    /// Counts a loss.
     pub fn record(&mut self) {
         self.0 = self.0.saturating_add(1);
     }

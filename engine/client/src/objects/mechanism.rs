@@ -33,15 +33,12 @@ macro_rules! mechanisms {
         pub enum NamedMechanism { $($name,)* }
 
         impl NamedMechanism {
-            /// All of them.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// Its name.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
 
-            /// Its purpose.
             pub fn purpose(self) -> Purpose {
                 match self { $(Self::$name => Purpose::$purpose,)* }
             }

@@ -22,9 +22,7 @@ pub struct Release {
 /// A release does not support a group's feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub struct UnsupportedLevel {
-    /// The release.
     pub release: Release,
-    /// The group's level.
     pub level: FeatureLevel,
 }
 

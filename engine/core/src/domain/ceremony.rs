@@ -43,9 +43,7 @@ impl CeremonyPurpose {
 /// A member that receives locked SMKs in a ceremony.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receiver {
-    /// Its id.
     pub member: MemberId,
-    /// Its name.
     pub name: String,
     /// The one-time transport key in its token. SubjectPublicKeyInfo, DER.
     pub transport_key: Vec<u8>,

@@ -37,9 +37,7 @@ pub struct ConflictingObject {
     pub difference: ObjectDifference,
     /// Its id: the group's if the member has deleted it, otherwise the member's.
     pub object: ObjectId,
-    /// Its class.
     pub class: ObjectClass,
-    /// Its partition.
     pub partition: Name,
     /// Its label. None if it could not be read.
     pub label: Option<String>,
@@ -60,7 +58,6 @@ pub enum ObjectDifference {
 /// Something that gives access to a group. The order of the variants is the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
 pub enum Permission {
-    /// A member.
     #[display("the member {_0}")]
     Member(MemberId),
     /// The certificate of an application.

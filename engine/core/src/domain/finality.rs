@@ -78,7 +78,6 @@ pub struct MachineSecrets {
 /// The machine of a member that is away and lacks revocations, or of a removed one that knew secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbsentMachine {
-    /// Its member.
     pub member: MemberId,
     /// That member's name.
     pub name: String,

@@ -100,7 +100,6 @@ pub struct ClientId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[display("{:016x}.{sequence}", client.nonce)]
 pub struct RequestId {
-    /// The client.
     pub client: ClientId,
     /// Increasing, from 1.
     pub sequence: u64,

@@ -15,7 +15,6 @@ use std::net::IpAddr;
 pub struct Places {
     /// The ids and names of the members whose places are vacant, in the order of their removal.
     pub former: Vec<(MemberId, String)>,
-    /// The host configurations.
     pub host_configs: BTreeMap<Name, HostConfig>,
     /// The order of each virtual address.
     pub orders: BTreeMap<IpAddr, Vec<MemberId>>,
@@ -28,7 +27,6 @@ pub struct Places {
 pub enum Place {
     /// A server of a host configuration.
     Server {
-        /// The host configuration.
         host_config: Name,
         /// Its cluster, if it has one.
         cluster: Option<Name>,
@@ -37,7 +35,6 @@ pub enum Place {
     },
     /// A position in the order of a virtual address.
     Order {
-        /// The address.
         ip: IpAddr,
         /// The first one is 1.
         position: usize,

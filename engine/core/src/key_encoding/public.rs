@@ -6,7 +6,6 @@ use spki::SubjectPublicKeyInfoRef;
 use spki::der::asn1::{BitStringRef, OctetStringRef, UintRef};
 use spki::der::{Decode, Encode};
 
-/// A public key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey {
     algorithm: KeyAlgorithm,
@@ -90,7 +89,6 @@ impl PublicKey {
         Ok(inner.and_then(|point| Self::from_point(algorithm, point.as_bytes())))
     }
 
-    /// Its type.
     pub fn algorithm(&self) -> KeyAlgorithm {
         self.algorithm
     }

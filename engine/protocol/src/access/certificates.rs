@@ -66,7 +66,6 @@ pub struct Expiry {
     pub kind: ExpiryKind,
     /// The name of the client, or else the certificate's subject.
     pub name: String,
-    /// When.
     pub at: UnixMillis,
 }
 

@@ -137,7 +137,6 @@ requests! {
 /// A client's new certificate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Enrollment {
-    /// The client.
     pub name: ApplicationName,
     /// Whether it is new.
     pub purpose: EnrollmentPurpose,
@@ -202,7 +201,6 @@ pub struct GroupSettings {
     pub group: GroupId,
     pub options: Options,
     pub members: BTreeMap<MemberId, NamedMember>,
-    /// Its host configurations.
     pub host_configs: BTreeMap<Name, HostConfig>,
     /// The host configuration of each application that has one.
     pub bindings: BTreeMap<ApplicationName, Name>,

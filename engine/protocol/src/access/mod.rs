@@ -15,7 +15,6 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
     SetPin {
         partition: Name,
         role: Role,
-        /// The new PIN.
         pin: SecretBytes,
         /// How long the old PIN and its logins stay valid. With 0, they end at once.
         keep_old_seconds: u64,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 pub struct Topology {
     /// Its version. An application never accepts an older one than it has.
     pub version: TopologyVersion,
-    /// All members.
     pub members: Vec<TopologyMember>,
     /// None if the application has no host configuration.
     pub host_config: Option<HostConfig>,
@@ -34,7 +33,6 @@ pub struct TopologyVersion {
 /// A member, as applications know it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopologyMember {
-    /// Its id.
     pub member: MemberId,
     pub name: String,
     /// Its `host:port`.

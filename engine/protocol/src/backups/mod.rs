@@ -16,7 +16,6 @@ use keyraft_core::domain::{
 use serde::{Deserialize, Serialize};
 
 macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($others)*
-    /// Reads a backup.
     Backup(request: BackupRequest) = 31 => request.info();
 
     /// Records a backup whose file is complete and on disk.
@@ -43,7 +42,6 @@ requests! {
 
         /// Reads a part of the file.
         Page {
-            /// The backup.
             id: BackupId,
             /// The number of the page's first record: 0, or `next` of the previous page.
             from: u64,

@@ -58,7 +58,6 @@ requests! {
 /// The generation for new keys, as the holder of the recovery key needs it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RestoreTarget {
-    /// Its number.
     pub generation: Generation,
     /// Its keys, encrypted to the recovery keys.
     pub recovery: RecoveryCopies,

@@ -29,13 +29,9 @@ pub enum CoverageState {
     /// It has not been imported yet.
     Pending,
     /// The member does not support it.
-    Excluded {
-        /// The reason.
-        why: String,
-    },
+    Excluded { why: String },
     /// The import failed.
     Failed {
-        /// The reason.
         why: String,
         /// The number of attempts.
         tries: u32,

@@ -45,6 +45,5 @@ pub struct FailedLookup {
     pub member: MemberId,
     /// That member's `host:port`.
     pub address: String,
-    /// The error.
     pub reason: String,
 }

@@ -108,7 +108,6 @@ pub enum DamagedPart {
 /// A finding of a scrub.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Damage {
-    /// Where it is.
     pub part: DamagedPart,
     /// The object's label, if it is known.
     pub label: Option<String>,

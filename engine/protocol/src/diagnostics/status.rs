@@ -15,7 +15,6 @@ pub struct GroupStatus {
     /// The member that answers.
     pub answered_by: MemberId,
     pub group: GroupId,
-    /// Its cluster epoch.
     pub epoch: ClusterEpoch,
     pub label: String,
     /// The primary, as this member knows it.
@@ -88,10 +87,8 @@ impl std::fmt::Display for OtherEpoch {
     }
 }
 
-/// A member in `status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its id.
     pub member: MemberId,
     pub name: String,
     pub address: String,
@@ -129,7 +126,6 @@ pub struct MemberStatus {
 pub struct Standing {
     /// Why no primary with a quorum has confirmed that the member has the group's history, and all of it. None if one has.
     pub unconfirmed: Option<String>,
-    /// The in-sync set.
     pub in_sync: Vec<MemberId>,
     /// The members whose history conflicts with the group's. One of them lists only itself.
     pub conflicts: Vec<MemberId>,
@@ -161,7 +157,6 @@ pub enum ConflictRequest {
 pub enum ConflictAnswer {
     /// The answer to State.
     State {
-        /// The part.
         #[serde(with = "keyraft_core::codec::bytes")]
         bytes: Vec<u8>,
         /// The index of this state, and the offset of its next part. None after the last one.

@@ -58,7 +58,6 @@ pub struct MemberHealth {
 pub struct RemovedMember {
     pub member: MemberId,
     pub name: String,
-    /// The time.
     pub at: UnixMillis,
 }
 
@@ -107,7 +106,6 @@ pub struct ComparisonTotals {
     pub dropped: u64,
     /// Already correct.
     pub kept: u64,
-    /// Failed.
     pub cannot: u64,
 }
 
@@ -121,10 +119,7 @@ pub enum Compared {
     /// It was correct.
     Kept,
     /// It is wrong, and the member could not correct it.
-    Cannot {
-        /// The reason.
-        why: String,
-    },
+    Cannot { why: String },
 }
 
 impl Compared {
@@ -202,11 +197,9 @@ pub struct ClientActivity {
 /// A log line that has an event code.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoggedEvent {
-    /// The time.
     pub at: UnixMillis,
     /// The code, such as `KR1001`. It is text, because a newer member may have codes that the reader lacks.
     pub code: String,
-    /// The log level.
     pub level: EventLevel,
     pub message: String,
     /// The other fields, as `name=value`.
@@ -216,11 +209,8 @@ pub struct LoggedEvent {
 /// The log level of an event. The order of the variants is the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventLevel {
-    /// INFO
     Info,
-    /// WARN
     Warning,
-    /// ERROR
     Error,
 }
 

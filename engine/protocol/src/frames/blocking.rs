@@ -110,7 +110,6 @@ impl<S: Pipe> FrameStream<S> {
         Self { stream, buffer: ReadBuffer::default(), short_frame: Vec::with_capacity(READ_AHEAD_BYTES) }
     }
 
-    /// The stream.
     pub fn get_ref(&self) -> &S {
         &self.stream
     }
@@ -120,7 +119,6 @@ impl<S: Pipe> FrameStream<S> {
         &mut self.stream
     }
 
-    /// Writes a frame.
     pub fn write(&mut self, frame: &Frame) -> io::Result<()> {
         self.stream.send_all(frame)
     }

@@ -21,7 +21,6 @@ pub enum RequestFrame<R> {
     Hello(Hello),
     /// Asks for a [`ResponseFrame::Pong`].
     Ping,
-    /// A request.
     Request(R),
     /// Sent after a member's hello: a MAC that proves on this connection that the member has its envelope
     /// key, for each of its generations.

@@ -14,7 +14,6 @@ use std::time::Duration;
 /// A socket that spins before it blocks.
 #[derive(Debug)]
 pub struct Spinning<S> {
-    /// The socket.
     pub socket: S,
     spin: Spin,
 }

@@ -15,7 +15,6 @@ pub struct AddressLeaseRequest {
 /// What a member says about one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressOffer {
-    /// The address.
     pub ip: IpAddr,
     /// True if the member can hold it now.
     pub is_ready: bool,

@@ -72,7 +72,6 @@ pub enum JoinAnswer {
 #[derive(Debug)]
 pub struct Delivery {
     pub group: GroupId,
-    /// Its cluster epoch.
     pub epoch: ClusterEpoch,
     /// The virtual token's label.
     pub label: String,
@@ -125,10 +124,8 @@ pub struct Roster(pub Vec<RosterRow>);
 /// A row of the member list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RosterRow {
-    /// Its id.
     pub member: MemberId,
     pub address: String,
-    /// Its TLS key.
     pub tls: Fingerprint,
 }
 

@@ -74,7 +74,6 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
     /// Makes a member active or a standby member.
     SetServingRole {
         member: MemberId,
-        /// The new role.
         serving_role: ServingRole,
     } = 15 => write(Base)
         .once()

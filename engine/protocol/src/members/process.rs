@@ -38,7 +38,6 @@ pub enum ProcessVerdict {
     },
     /// It is not known yet whether another process runs the member.
     Pending,
-    /// It is a copy.
     Copy {
         /// The address at which another process of the member answers.
         original_at: String,

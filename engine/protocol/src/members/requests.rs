@@ -22,7 +22,6 @@ requests! {
     pub enum MemberRequest -> MemberRequestInfo {
         /// A Raft request, encoded by the module `raft::message`.
         Raft {
-            /// Its kind.
             call: RaftCall,
             #[serde(with = "keyraft_core::codec::bytes")]
             body: Vec<u8>,
@@ -164,7 +163,6 @@ pub enum RaftCall {
     Append,
     /// RequestVote
     Vote,
-    /// Pre-vote
     PreVote,
     /// Leader transfer
     Transfer,
@@ -182,7 +180,6 @@ pub struct Report {
     pub reached: LogIndex,
     /// Objects that wait to be finalized, with their state on this member.
     pub objects: Vec<ObjectReport>,
-    /// The token's health.
     pub token: TokenHealth,
     /// Its fitness to lead.
     pub fitness: Fitness,
@@ -211,7 +208,6 @@ pub struct Fitness {
 pub struct ObjectReport {
     pub object: ObjectId,
     pub version: Version,
-    /// Its state.
     pub status: ObjectStatus,
 }
 

@@ -78,7 +78,6 @@ pub struct DependentApplication {
     pub client: Principal,
     /// The member that it is connected to.
     pub member: MemberId,
-    /// The reason.
     pub why: Dependence,
 }
 

@@ -169,7 +169,6 @@ pub struct PinProof {
 /// Proof of a login, which all members accept until the PIN or the client's login method is changed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
-    /// The application.
     pub client: ClientId,
     /// Its name. Only this client may use the ticket.
     pub who: Principal,
@@ -188,7 +187,6 @@ impl fmt::Debug for Ticket {
 /// Identifies a change, so that repeating it executes it once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The request id.
     pub request: RequestId,
     /// Requests with a lower sequence will not be repeated.
     pub watermark: u64,

@@ -51,9 +51,7 @@ pub enum CreateMethod {
     /// C_UnwrapKey.
     Unwrap {
         mechanism: Mechanism,
-        /// The unwrapping key.
         unwrapping: KeyRef,
-        /// The wrapped key.
         wrapped: Vec<u8>,
         /// The new key's template.
         template: Attributes,
@@ -61,7 +59,6 @@ pub enum CreateMethod {
     /// C_DeriveKey.
     Derive {
         mechanism: Mechanism,
-        /// The base key.
         base: KeyRef,
         /// The new key's template.
         template: Attributes,
@@ -70,7 +67,6 @@ pub enum CreateMethod {
     /// [`CIPHERTEXT`](keyraft_core::domain::AttributeType::CIPHERTEXT).
     Encapsulate {
         mechanism: Mechanism,
-        /// The public key.
         public: KeyRef,
         /// The new key's template.
         template: Attributes,
@@ -78,7 +74,6 @@ pub enum CreateMethod {
     /// C_DecapsulateKey.
     Decapsulate {
         mechanism: Mechanism,
-        /// The private key.
         private: KeyRef,
         ciphertext: Vec<u8>,
         /// The new key's template.
@@ -127,7 +122,6 @@ pub enum BatchPart {
     CreatePair {
         /// The public key's template, without its class, type and value.
         public: Attributes,
-        /// The private key.
         private: Attributes,
     },
 }

@@ -115,7 +115,6 @@ pub enum KeyCopyAnswer {
 /// The receiver of one copy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CopyTarget {
-    /// The target group.
     pub group: GroupId,
     /// The id under which that group creates the objects.
     pub change: Change,
@@ -128,13 +127,10 @@ pub struct CopyTarget {
 /// The ceremony in which a group receives a locked key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyCeremony {
-    /// The target group.
     pub group: GroupId,
     /// True if that group is locked.
     pub is_locked: bool,
-    /// The ceremony.
     pub id: CeremonyId,
-    /// When it expires.
     pub expires: UnixMillis,
 }
 
@@ -152,9 +148,7 @@ pub struct CopyRecipient {
 /// What the operator sees of the copy of a locked key. Request and answer are bound to all of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopySummary {
-    /// The source group.
     pub source: GroupId,
-    /// The target group.
     pub target: CopyCeremony,
     /// Its member that receives the key.
     pub receiver: Receiver,
@@ -191,7 +185,6 @@ pub struct CopiedObject {
 /// What the source of a locked key asks of the holder of its recovery key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyRequest {
-    /// The copy.
     pub summary: CopySummary,
     /// The source's envelope key, for its recovery keys.
     pub recovery: RecoveryCopies,
@@ -210,7 +203,6 @@ impl CopyRequest {
 /// What that holder returns, for the target group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyAnswer {
-    /// The copy.
     pub summary: CopySummary,
     /// The objects under a key from the common domain. The key among them is wrapped for the receiver.
     pub objects: Envelope,

@@ -60,7 +60,6 @@ pub struct DeletedObject {
     pub record: AttributeRecord,
     /// Who deleted it.
     pub by: Principal,
-    /// When.
     pub deleted: UnixMillis,
     /// When it expires. Time during which the group does not run postpones that.
     pub until: UnixMillis,

@@ -59,7 +59,6 @@ pub struct CompareAndSet {
     pub attribute: AttributeType,
     /// The expected value. None if the attribute must be absent.
     pub expected: Option<AttributeValue>,
-    /// The new value.
     pub value: AttributeValue,
     /// How long the caller still waits: see [`crate::SlotCall::time_left_ms`].
     pub time_left_ms: u32,

@@ -48,9 +48,7 @@ requests! {
         SetPin {
             /// Identifies the attempt.
             change: Change,
-            /// The old PIN.
             old: SecretBytes,
-            /// The new PIN.
             new: SecretBytes,
         } => setting(Base);
 
@@ -105,7 +103,6 @@ requests! {
             change: Change,
             /// The object.
             key: KeyRef,
-            /// The new values.
             attributes: Attributes,
         } => match key {
             KeyRef::Object(_) => alteration(Base),
@@ -121,7 +118,6 @@ requests! {
         /// A complete operation with a key.
         Use {
             key: KeyRef,
-            /// The operation.
             kind: UseKind,
             mechanism: Mechanism,
             data: SecretBytes,
@@ -130,7 +126,6 @@ requests! {
         /// C_WrapKey.
         Wrap {
             mechanism: Mechanism,
-            /// The wrapping key.
             wrapping: KeyRef,
             /// The key to wrap.
             key: KeyRef,
@@ -167,7 +162,6 @@ requests! {
         /// A step of an operation that is too long for Use.
         Stream {
             key: KeyRef,
-            /// The operation.
             kind: UseKind,
             mechanism: Mechanism,
             step: StreamStep,
@@ -339,7 +333,6 @@ pub enum SlotAnswer {
     Values(ValueAnswer),
 }
 
-/// A created object.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CreatedObject {
     /// Its handle, or its encrypted form.
@@ -353,11 +346,9 @@ pub struct CreatedObject {
 /// A partition in which the caller has a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantedPartition {
-    /// Its number.
     pub id: PartitionId,
     /// Its name. Except for `default`, this is the label of its token.
     pub name: Name,
-    /// The caller's role.
     pub role: ClientRole,
     /// Its token, except for operators. Only the first one of a list has the mechanisms, which all share.
     pub token: Option<SlotInfo>,
@@ -368,7 +359,6 @@ pub struct GrantedPartition {
 pub struct SlotInfo {
     /// The group. Its id in hexadecimal is the serial number.
     pub group: GroupId,
-    /// The token's label.
     pub label: String,
     /// The value of `born` for a client program that starts now.
     pub applied: LogIndex,

@@ -16,7 +16,6 @@ pub struct StreamId {
     pub name: [u8; 16],
 }
 
-/// A step of a stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum StreamStep {
     /// Begins it at any member.
@@ -24,9 +23,7 @@ pub enum StreamStep {
         /// The length of the ciphertext of a decryption, for which the member reserves memory. Otherwise 0.
         ciphertext_bytes: u64,
     },
-    /// Continues it.
     Continue {
-        /// The stream.
         id: StreamId,
         /// The number of bytes in all earlier parts.
         offset: u64,

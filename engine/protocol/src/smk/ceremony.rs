@@ -17,7 +17,6 @@ use std::collections::BTreeSet;
 /// What the group asks of the holder of the recovery key. It contains no secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CeremonyRequest {
-    /// The ceremony.
     pub id: CeremonyId,
     pub group: GroupId,
     pub label: String,
@@ -233,11 +232,9 @@ pub struct LockStatus {
     pub is_locking: bool,
     /// True while keys are under an old locked SMK.
     pub is_rewrapping: bool,
-    /// The running ceremony.
     pub ceremony: Option<CeremonyStatus>,
     /// The members that lack a locked SMK.
     pub waiting: Vec<MemberId>,
-    /// All members.
     pub members: Vec<MemberLock>,
     /// The names whose next token is accepted.
     pub accepted_names: Vec<String>,
@@ -260,7 +257,6 @@ pub struct CeremonyStatus {
     pub id: CeremonyId,
     /// What it does.
     pub purpose: CeremonyPurpose,
-    /// When it expires.
     pub expires: UnixMillis,
     pub receivers: Vec<MemberId>,
     /// True if its answer was applied, and the keys are being rewrapped.
@@ -270,7 +266,6 @@ pub struct CeremonyStatus {
 /// A member of a locked group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberLock {
-    /// Its id.
     pub member: MemberId,
     pub name: String,
     /// The locked SMKs in its token.

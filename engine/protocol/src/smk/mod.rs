@@ -28,7 +28,6 @@ pub(crate) use client_requests;
 pub struct SmkStatus {
     /// With cloning, a generation has an envelope key but no SMK.
     pub replication: Replication,
-    /// The current generation.
     pub current: Generation,
     /// True if a former member knows it, so that changes wait for the next one.
     pub exposed: bool,
@@ -50,7 +49,6 @@ impl SmkStatus {
 /// A live generation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GenerationStatus {
-    /// Its number.
     pub generation: Generation,
     /// The objects that are encrypted under it.
     pub objects: u64,
@@ -73,7 +71,6 @@ pub enum RotationRequest {
         from: Generation,
         /// The generation that is to wrap it.
         to: Generation,
-        /// Its attributes.
         record: AttributeRecord,
         key: WrappedKey,
     },

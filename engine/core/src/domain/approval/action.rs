@@ -24,7 +24,6 @@ pub enum GuardedAction {
     Use(Name, Vec<ObjectId>),
     /// Copies objects to another group.
     Copy(Vec<ObjectId>, GroupId),
-    /// Sets a PIN.
     SetPin(Name, Role),
     /// Changes a partition.
     Partition(Name, PartitionChange),
@@ -42,15 +41,12 @@ pub enum GuardedAction {
     ReplaceOperator(Name, Fingerprint),
     /// Changes the partitions of an operator.
     SetOperatorScope(Name, OperatorScope),
-    /// Removes an operator.
     RemoveOperator(Name),
     /// Creates an invitation that is valid for this many seconds.
     Invite(u64, ServingRole),
-    /// Removes a member.
     RemoveMember(MemberId),
     /// Lets locked keys into the tokens of these members, which do not keep them in.
     AcceptTokens(BTreeSet<String>),
-    /// Sets an option.
     SetOption(GroupOption),
     /// Sets or removes a rule.
     SetRule(RuleScope, Option<ApprovalRule>),

@@ -64,11 +64,9 @@ pub struct ApprovalStep {
 /// What approvers sign.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApprovalRequest {
-    /// The group.
     pub group: GroupId,
     /// Its epoch, because a restored group uses numbers again.
     pub epoch: ClusterEpoch,
-    /// Its number.
     pub id: ApprovalId,
     /// The only caller that can run it.
     pub requester: Principal,
@@ -93,7 +91,6 @@ impl ApprovalRequest {
 pub struct Approval {
     /// The signer's SubjectPublicKeyInfo (DER).
     pub public_key: Vec<u8>,
-    /// The signature.
     pub signature: Vec<u8>,
 }
 
@@ -102,7 +99,6 @@ pub struct Approval {
 pub struct RuleProgress {
     /// What the rule is for.
     pub scope: RuleScope,
-    /// The rule.
     pub rule: ApprovalRule,
     /// Those of its operators that have approved.
     pub approved_by: BTreeSet<Name>,
@@ -111,7 +107,6 @@ pub struct RuleProgress {
 /// An open request, and how far it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApprovalStatus {
-    /// The request.
     pub request: ApprovalRequest,
     /// The rules that apply now.
     pub rules: Vec<RuleProgress>,
@@ -139,7 +134,6 @@ pub enum ApprovalChange {
     Begin {
         /// Who wants to run it.
         requester: Principal,
-        /// The step.
         step: ApprovalStep,
         /// Steps with the same value become one request, such as the deletions of both keys of a pair.
         command: Option<ClientId>,

@@ -32,7 +32,6 @@ pub enum CertificateUse {
 pub struct ClientCertificate {
     /// Its key.
     pub tls: Fingerprint,
-    /// The type of that key.
     pub key_type: KeyAlgorithm,
     /// Its subject (DER).
     pub subject: Vec<u8>,
@@ -89,10 +88,8 @@ pub struct NewClient {
     pub keys: KeyDefaults,
 }
 
-/// A change to a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClientChange {
-    /// Adds it.
     Add(ClientCertificate, NewClient),
     /// Replaces its certificate. Its earlier TLS keys end at this time at the latest, or with None at once.
     Renew(ClientCertificate, Option<UnixMillis>),

@@ -17,31 +17,15 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ManagementChange {
     /// Creates a host configuration. Refused if a different one has this name.
-    CreateHostConfig {
-        /// Its name.
-        name: Name,
-        /// Its content.
-        config: HostConfig,
-    },
+    CreateHostConfig { name: Name, config: HostConfig },
     /// Creates or overwrites a host configuration.
-    PutHostConfig {
-        /// Its name.
-        name: Name,
-        /// Its content.
-        config: HostConfig,
-    },
+    PutHostConfig { name: Name, config: HostConfig },
     /// Changes a host configuration.
-    EditHostConfig {
-        /// Its name.
-        name: Name,
-        /// The change.
-        edit: HostConfigEdit,
-    },
+    EditHostConfig { name: Name, edit: HostConfigEdit },
     /// Deletes a host configuration. Refused while an application is bound to it.
     DeleteHostConfig(Name),
     /// Binds an application to a host configuration, or to none.
     BindClient {
-        /// The application.
         client: ApplicationName,
         /// Its host configuration from now on.
         host_config: Option<Name>,
@@ -50,7 +34,6 @@ pub enum ManagementChange {
     RemoveOperator(Name),
     /// Sets how an application logs in.
     SetLogin {
-        /// The application.
         client: ApplicationName,
         /// Its method from now on.
         method: LoginMethod,
@@ -59,7 +42,6 @@ pub enum ManagementChange {
     SetQuotas {
         /// The client, or None for the defaults.
         client: Option<Principal>,
-        /// The new values.
         quotas: BTreeMap<Resource, u64>,
     },
     /// Removes the quotas that were set for a client, or with None the defaults that were set.
@@ -95,7 +77,6 @@ pub enum ManagementChange {
 pub enum Certification {
     /// A new client, which has one partition only.
     AddClient {
-        /// Its partition.
         partition: Name,
         /// Its role there.
         role: ClientRole,

@@ -14,7 +14,6 @@ pub struct PartitionId(pub u32);
 impl PartitionId {
     /// The partition that every group has, and the only one that older releases know.
     pub const DEFAULT: Self = Self(0);
-    /// Its name.
     pub const DEFAULT_NAME: &str = "default";
 
     /// True for [`Self::DEFAULT`].

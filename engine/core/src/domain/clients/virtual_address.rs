@@ -39,7 +39,6 @@ pub enum WithoutQuorum {
 pub enum AddressChange {
     /// Adds an address, or replaces its settings.
     Add(VirtualAddress),
-    /// Removes an address.
     Remove(IpAddr),
 }
 

@@ -8,7 +8,6 @@ pub const RING_ID_PREFIX: &str = "key-ring/";
 /// A version of a key ring. Later versions of a ring compare as greater.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RingVersion {
-    /// The ring.
     pub ring: Name,
     /// Its number, from 1.
     pub number: u32,

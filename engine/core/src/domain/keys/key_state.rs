@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 /// fields is the log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
-    /// The object's class.
     pub class: ObjectClass,
     /// True for an Opaque Object, which has the class of Secret Data.
     pub is_opaque: bool,

@@ -141,7 +141,6 @@ impl Drop for WrappedKey {
     }
 }
 
-/// The content of an envelope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnvelopeContent {
     /// The attributes that applications see.
@@ -178,9 +177,7 @@ impl fmt::Debug for Envelope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[display("{object} {version} {generation}")]
 pub struct ContentKey {
-    /// The object.
     pub object: ObjectId,
-    /// Its version.
     pub version: Version,
     /// The generation of the keys that encrypted and wrapped it.
     pub generation: Generation,

@@ -14,7 +14,6 @@ pub struct UseCounts {
 }
 
 impl UseCounts {
-    /// Adds other counts.
     pub fn add(&mut self, more: Self) {
         fn add<K: Ord>(counts: &mut BTreeMap<K, u64>, more: BTreeMap<K, u64>) {
             for (key, uses) in more {

@@ -17,7 +17,6 @@ pub(crate) const FIRST_RESERVED_MECHANISM: u64 = u64::MAX - 1;
 pub struct Mechanism {
     /// CKM_
     pub number: u64,
-    /// Its parameter.
     pub parameters: Parameters,
 }
 
@@ -105,7 +104,6 @@ pub enum Parameters {
     },
     /// CK_AES_CBC_ENCRYPT_DATA_PARAMS
     CbcEncryptData {
-        /// iv
         iv: [u8; 16],
         /// pData
         data: Vec<u8>,

@@ -68,16 +68,13 @@ pub enum ParameterShape {
     HashSignContext,
 }
 
-/// A supported mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SupportedMechanism {
     /// CKM_
     pub number: u64,
-    /// Its name.
     pub name: &'static str,
     /// The CKK_ constant of its keys. See also [`SupportedMechanism::takes`].
     pub key_type: u64,
-    /// Its parameter.
     pub parameter: ParameterShape,
     /// The permitted functions: CKF_ flags.
     pub functions: u64,

@@ -43,7 +43,6 @@ pub enum Residency {
 /// The capabilities of a token, as tested at the start of its member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenCapabilities {
-    /// The token.
     pub identity: TokenIdentity,
     /// Wrap formats that it can both create and read. Only the embedded token lists
     /// [`WrapAlgorithm::InEnvelope`].

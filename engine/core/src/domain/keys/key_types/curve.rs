@@ -26,7 +26,6 @@ pub enum Curve {
 }
 
 impl Curve {
-    /// All curves.
     pub const ALL: [Self; 7] = [
         Self::P256,
         Self::P384,

@@ -34,7 +34,6 @@ pub enum HmacHash {
 }
 
 impl HmacHash {
-    /// All hashes.
     pub const ALL: [Self; 12] = [
         Self::Md5,
         Self::Sha1,

@@ -8,16 +8,12 @@ use serde::{Deserialize, Serialize};
 /// A parameter set of ML-DSA. The order of the variants is the log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum MlDsa {
-    /// ML-DSA-44
     MlDsa44,
-    /// ML-DSA-65
     MlDsa65,
-    /// ML-DSA-87
     MlDsa87,
 }
 
 impl MlDsa {
-    /// All parameter sets.
     pub const ALL: [Self; 3] = [Self::MlDsa44, Self::MlDsa65, Self::MlDsa87];
 
     /// Its constants and sizes (FIPS 204, table 2).

@@ -8,16 +8,12 @@ use serde::{Deserialize, Serialize};
 /// A parameter set of ML-KEM. The order of the variants is the log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum MlKem {
-    /// ML-KEM-512
     MlKem512,
-    /// ML-KEM-768
     MlKem768,
-    /// ML-KEM-1024
     MlKem1024,
 }
 
 impl MlKem {
-    /// All parameter sets.
     pub const ALL: [Self; 3] = [Self::MlKem512, Self::MlKem768, Self::MlKem1024];
     /// The length of an encapsulated secret, bytes.
     pub const SECRET_BYTES: u16 = 32;

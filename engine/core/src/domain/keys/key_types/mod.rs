@@ -69,7 +69,6 @@ pub enum KeyAlgorithm {
     X448,
     /// A secret for HMAC with one hash.
     Hmac {
-        /// The hash.
         hash: HmacHash,
         /// Length, bytes.
         bytes: u16,
