@@ -66,7 +66,6 @@ pub struct Global {
 }
 
 impl Global {
-    /// The timeout.
     pub fn deadline(&self) -> Duration {
         Duration::from_secs(self.deadline)
     }
@@ -80,7 +79,6 @@ impl Global {
         }
     }
 
-    /// The partition of the keys.
     pub(crate) fn partition(&self) -> Name {
         self.partition.clone().unwrap_or_else(default_partition)
     }

@@ -31,10 +31,8 @@ const QUERIES: [&str; 10] =
 #[derive(Debug, Parser)]
 #[command(name = "keyraft", version, after_help = Exit::table())]
 pub struct Cli {
-    /// Options of all commands.
     #[command(flatten)]
     pub global: Global,
-    /// The command.
     #[command(subcommand)]
     pub command: Command,
 }

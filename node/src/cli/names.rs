@@ -4,7 +4,6 @@ use keyraft_core::domain::{MemberId, Principal};
 use std::process::Command;
 use std::str::FromStr;
 
-/// A member on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberName {
     /// `m3` or `3`.

@@ -24,7 +24,6 @@ pub(crate) trait Action {
         Vec::new()
     }
 
-    /// What it concerns.
     fn scope(&self) -> Scope {
         Scope::Group
     }
@@ -126,7 +125,6 @@ macro_rules! commands {
     ($(#[$doc:meta])* pub enum $list:ident { $($(#[$attribute:meta])* $name:ident($arguments:ty),)* }) => {
         $(#[$doc])*
         #[derive(Debug, clap::Subcommand)]
-        #[allow(missing_docs, reason = "a comment would replace the help of the command")]
         #[allow(clippy::large_enum_variant, reason = "a process has one command")]
         pub enum $list { $($(#[$attribute])* $name($arguments),)* }
 

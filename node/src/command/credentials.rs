@@ -65,7 +65,6 @@ impl NewCredentials {
         &self.key
     }
 
-    /// The certificate request for the key.
     pub fn signing_request(&self) -> Result<Vec<u8>> {
         pki::signing_request(&self.key).map_err(pki_error)
     }

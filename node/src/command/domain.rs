@@ -58,7 +58,6 @@ impl Action for DomainCommand {
     }
 }
 
-/// `domain list`.
 fn list_domains(status: &GroupStatus) -> CommandOutput {
     let cells = |row: &MemberStatus| {
         let mut domains = row.domains.iter().map(|domain| printable(&domain.to_string()));

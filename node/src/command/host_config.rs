@@ -119,7 +119,6 @@ pub struct HostSettingsArgs {
 }
 
 impl HostSettingsArgs {
-    /// The settings that were specified.
     pub fn update(&self) -> HostSettingsUpdate {
         HostSettingsUpdate {
             description: self.description.clone(),
@@ -254,7 +253,6 @@ fn show_config(group: &GroupSettings, name: &Name, config: &HostConfig) -> Comma
     CommandOutput::new(lines.join("\n"), ConfigFields::new(group, name, config))
 }
 
-/// `host-config list`.
 fn list_configs(group: &GroupSettings) -> CommandOutput {
     let rows = group.host_configs.iter().map(|(name, config)| {
         let clusters =

@@ -10,7 +10,6 @@ use keyraft_client::operator_folder::OperatorFolder;
 pub enum KeyRingCommand {
     /// Create a key ring with one AES-256 key
     Create {
-        /// The ring.
         #[command(flatten)]
         ring: RingName,
         /// Refuse all changes and deletions of this and later versions, until 'keyraft key unprotect'
@@ -24,7 +23,6 @@ pub enum KeyRingCommand {
     Rotate(RingName),
     /// Delete the versions below a number, once nobody can still encrypt with them. Their data no longer decrypts
     Retire {
-        /// The ring.
         #[command(flatten)]
         ring: RingName,
         /// The number of the oldest version to keep

@@ -156,7 +156,6 @@ async fn can_stop(client: Requests<'_>, member: &MemberName, json: bool) -> Resu
     with_problem(crate::status::show_can_stop(&result), (!result.can_stop).then_some(problem), json)
 }
 
-/// `member forget`.
 async fn forget_member(client: Requests<'_>, member: &MemberName) -> Result<CommandOutput> {
     let places = vacant_places(client).await?;
     let (former, text) = match member {

@@ -228,7 +228,6 @@ fn scope_of(partitions: &[Name]) -> OperatorScope {
     }
 }
 
-/// `operator list`.
 fn list_operators(
     operators: &[(Name, Fingerprint)],
     roles: &BTreeMap<Name, OperatorRole>,

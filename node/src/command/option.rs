@@ -130,7 +130,6 @@ fn option_table() -> String {
     format!("Options of the group:{}", entries.collect::<String>())
 }
 
-/// `option get`.
 fn show_option(option: &OptionInfo, status: &GroupStatus) -> CommandOutput {
     let value = (option.value)(&status.options);
     CommandOutput::new(value.to_string(), BTreeMap::from([(option.name, option_json(value))]))

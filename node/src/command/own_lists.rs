@@ -11,7 +11,7 @@ pub(crate) enum Source {
     Quorum,
     /// A member without a quorum.
     Member(MemberId),
-    /// The member's release does not say.
+    /// The member has not said, because of its release or for lack of time.
     Unknown,
 }
 
@@ -62,7 +62,6 @@ pub(crate) async fn ask(client: Requests<'_>, request: OwnListRequest) -> Result
     }
 }
 
-/// The result of [`usual_or_own`].
 pub(crate) enum Listed<T> {
     Usual(T),
     Own(OwnList),

@@ -22,7 +22,6 @@ pub enum PartitionCommand {
         /// File (mode 600) with its security officer's PIN
         #[arg(long, value_name = "FILE")]
         so_pin_file: Option<PathBuf>,
-        /// Its settings.
         #[command(flatten)]
         options: PartitionOptions,
     },
@@ -40,7 +39,6 @@ pub enum PartitionCommand {
         /// In a locked group: whether the partition accepts new keys that are not locked
         #[arg(long, value_name = "RULE", value_parser = ["allow", "refuse"])]
         unlocked_keys: Option<String>,
-        /// The settings that change.
         #[command(flatten)]
         options: PartitionOptions,
     },
@@ -70,7 +68,6 @@ pub struct PartitionOptions {
 }
 
 impl PartitionOptions {
-    /// The settings that were given.
     pub fn settings(&self) -> PartitionSettings {
         let given =
             [(Resource::Objects, self.objects), (Resource::Bytes, self.bytes), (Resource::Calls, self.calls)];
@@ -180,7 +177,6 @@ async fn create(
 /// The roles of one client by partition, or those in one partition by client.
 pub(crate) type Roles = Vec<(String, ClientRole)>;
 
-/// `partition list`.
 fn list_partitions(rows: &[PartitionRow]) -> CommandOutput {
     let lines = rows.iter().map(|row| {
         vec![
@@ -224,7 +220,6 @@ fn show_partition(row: &PartitionRow, refuses_unlocked: Option<bool>) -> Command
     CommandOutput::new(text, PartitionFields::new(row)).with(LockRule { unlocked_keys })
 }
 
-/// `partition create`.
 fn created_partition(row: &PartitionRow) -> CommandOutput {
     let (name, shown) = (&row.name, show_partition(row, None));
     let steps = [

@@ -20,7 +20,6 @@ pub enum RecoveryKeyCommand {
         /// File (mode 600) with the private key, or the files of enough shares
         #[arg(required = true)]
         key: Vec<PathBuf>,
-        /// What is written.
         #[command(flatten)]
         files: KeyFiles,
     },

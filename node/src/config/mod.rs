@@ -57,7 +57,6 @@ pub struct Config {
     pub metrics: Option<SocketAddr>,
     /// The KMIP port. None disables it.
     pub kmip: Option<KmipConfig>,
-    /// The socket for local clients.
     pub socket: PathBuf,
     /// User ids that may use the socket, besides root and the member's own user.
     pub socket_users: Vec<u32>,
@@ -66,9 +65,7 @@ pub struct Config {
     /// Network interfaces whose state is considered when the primary is selected.
     pub monitored_interfaces: Vec<String>,
     pub token: TokenSection,
-    /// The name of the cloning domain.
     pub domain: String,
-    /// The secret of the cloning domain.
     pub domain_secret: SecretSource,
     /// The peers of a group that forms itself.
     pub formation: Option<FormationSection>,
@@ -121,7 +118,6 @@ fn config_error(key: &str, why: impl fmt::Display, remedy: impl fmt::Display) ->
 }
 
 impl Config {
-    /// Reads and checks a file.
     pub fn load(path: &Path) -> Result<Self> {
         Self::read(path).and_then(|(absolute, text)| Self::parse(&absolute, &text))
     }

@@ -115,7 +115,6 @@ pub fn compare_backups(options: &BackupFile, other: &Path, other_key: &[PathBuf]
     Ok(view)
 }
 
-/// The table of such objects.
 fn backup_table(objects: &[ListedObject]) -> String {
     let rows = objects.iter().map(|row| {
         let texts =

@@ -51,7 +51,6 @@ pub struct BackupRestore {
     /// the backup
     #[arg(long, value_name = "FINGERPRINT", requires = "keys")]
     pub confirm: Option<String>,
-    /// Creation of the token.
     #[command(flatten)]
     pub token: CreateToken,
 }

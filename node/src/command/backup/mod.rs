@@ -34,7 +34,6 @@ pub enum BackupCommand {
     /// Check that a backup is undamaged, who has signed it, and with --recovery-key that the key decrypts it. Needs no
     /// member, except for --ask-group
     Verify {
-        /// The backup.
         #[command(flatten)]
         options: BackupFile,
         /// Refuse the backup unless a present member of the running group has signed it
@@ -46,7 +45,6 @@ pub enum BackupCommand {
     },
     /// Name the recovery keys that open a backup, and with --recovery-key list its objects. Needs no member
     List {
-        /// The backup.
         #[command(flatten)]
         options: BackupFile,
         /// List only how FILE, the backup of a member in conflict, differs from this backup of the rest of the group
@@ -59,7 +57,6 @@ pub enum BackupCommand {
     /// Restore chosen keys, or a whole group. With --key, the keys go into the running group. Without --key, the
     /// command creates a group from the backup, with this machine as its only member
     Restore {
-        /// The backup.
         #[command(flatten)]
         options: BackupRestore,
         /// Label or object id in the backup (label:TEXT or id:N if it could be both). May be repeated

@@ -22,7 +22,6 @@ keys. Run 'keyraft token check', and ask your vendor:
 #[derive(Debug, Args)]
 #[command(after_help = WHAT_IS_KNOWN)]
 pub struct Lock {
-    /// The request.
     #[command(flatten)]
     pub request: RequestOptions,
     /// Accept the token of the member with this name, even if keys can be taken from that token. Can be repeated

@@ -22,7 +22,6 @@ use request::{RequestOptions, begin_ceremony, plan_ceremony};
 pub enum CeremonyCommand {
     /// Begin a ceremony for all running members whose tokens lack the locked SMK, and write its request
     Request {
-        /// The request.
         #[command(flatten)]
         request: RequestOptions,
         /// Replace the locked SMK in all tokens

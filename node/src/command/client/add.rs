@@ -39,12 +39,10 @@ pub struct ClientAdd {
     /// Give an existing application a new TLS key. Its old folder stops working. Its roles, settings and objects stay
     #[arg(long, conflicts_with_all = ["host_config", "partition", "role", "keys"])]
     pub replace: bool,
-    /// Its certificate.
     #[command(flatten)]
     pub options: CertificateOptions,
 }
 
-/// What `client add` asks for.
 fn purpose_of(add: &ClientAdd) -> EnrollmentPurpose {
     if add.replace {
         return EnrollmentPurpose::Renew { overlap_seconds: 0 };

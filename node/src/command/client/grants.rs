@@ -86,7 +86,6 @@ fn changed_grants(
     CommandOutput::new(text, Grants::new(client, &roles)).with(Oldest { oldest_grant: oldest.cloned() })
 }
 
-/// `client list`.
 fn list_clients(
     clients: &[ClientRow],
     details: &clients::Records,

@@ -46,7 +46,6 @@ pub enum ClientCommand {
         /// Write only the files for KMIP from now on, as for a client that was added with --kmip
         #[arg(long)]
         kmip: bool,
-        /// Its certificate.
         #[command(flatten)]
         options: CertificateOptions,
     },

@@ -13,7 +13,6 @@ pub enum QuotaCommand {
     /// Set quotas. Existing objects and open connections stay
     #[command(group = clap::ArgGroup::new("quotas").required(true).multiple(true))]
     Set {
-        /// Whose quotas.
         #[command(flatten)]
         target: QuotaTarget,
         /// Token objects in the group, or 'unlimited'. A key pair is two objects
@@ -72,7 +71,6 @@ fn describe(target: &QuotaTarget) -> String {
     target.client.as_ref().map_or("the default quotas".into(), |client| format!("the quotas of {client}"))
 }
 
-/// `client quota list`.
 fn list_quotas(rows: &[QuotaRow]) -> CommandOutput {
     let lines = rows.iter().map(|row| {
         std::iter::once(name(row)).chain(Resource::ALL.map(|resource| quota_cell(row, resource))).collect()

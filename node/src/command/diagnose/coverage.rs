@@ -99,7 +99,6 @@ fn coverage_table(rows: &[CoverageRow]) -> String {
     table(&header, cells)
 }
 
-/// `coverage`.
 fn show_coverage(rows: &[CoverageRow]) -> CommandOutput {
     let complete =
         rows.iter().filter(|r| r.members.iter().all(|c| c.state == CoverageState::Present)).count();

@@ -100,7 +100,6 @@ async fn watch(global: &Global, interval: Duration) -> Result<()> {
     }
 }
 
-/// The output of `status`.
 pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
     Ok(show(&report(client).await?))
 }

@@ -29,13 +29,10 @@ pub struct Init {
     /// share no wrapping key). The choice cannot be changed later
     #[arg(long, default_value_t, value_name = "smk|cloning")]
     pub replication: Replication,
-    /// Whether the group is locked.
     #[command(flatten)]
     pub lock: InitLock,
-    /// Creation of the token.
     #[command(flatten)]
     pub token: CreateToken,
-    /// The group's PINs.
     #[command(flatten)]
     pub pins: GroupPins,
 }

@@ -57,7 +57,6 @@ impl Invite {
     }
 }
 
-/// The output of an invitation.
 fn invitation(text: &str) -> CommandOutput {
     CommandOutput::new(text, Invitation { invitation: text.into() })
 }

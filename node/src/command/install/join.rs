@@ -12,7 +12,6 @@ pub struct Join {
     /// File with the output of `keyraft invite`, or - for standard input
     #[arg(value_name = "FILE")]
     pub invitation: StreamPath,
-    /// Creation of the token.
     #[command(flatten)]
     pub token: CreateToken,
 }

@@ -21,10 +21,8 @@ const USE_OUTPUT: &str = "use the output of 'keyraft key encrypt', with the same
 /// Options of `key encrypt` and `key decrypt`.
 #[derive(Debug, Args)]
 pub struct KeyCipher {
-    /// The key and the mechanism.
     #[command(flatten)]
     pub with: KeyUse,
-    /// The data.
     #[command(flatten)]
     pub streams: Streams,
     /// Additional data that AES-GCM authenticates

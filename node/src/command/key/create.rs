@@ -18,7 +18,6 @@ pub struct KeyCreate {
     /// faster). Also rsa:1024 if the group's option weak_keys is allow
     #[arg(value_name = "KIND")]
     pub algorithm: KeyAlgorithm,
-    /// Its attributes.
     #[command(flatten)]
     pub traits: KeyTraits,
 }

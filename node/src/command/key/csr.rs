@@ -22,10 +22,8 @@ use std::fmt::Display;
 /// Create a certificate signing request (CSR) in PEM format
 #[derive(Debug, Args)]
 pub struct KeyCsr {
-    /// The key and the mechanism.
     #[command(flatten)]
     pub with: KeyUse,
-    /// The names to be certified.
     #[command(flatten)]
     pub names: RequestNames,
     /// File for the request. Standard output by default
@@ -103,7 +101,6 @@ fn request_info(request: &[u8], spki: &[u8]) -> der::Result<Vec<u8>> {
     [version, subject, AnyRef::from_der(spki)?, attributes].to_der()
 }
 
-/// The fields of a SEQUENCE.
 fn sequence<const N: usize>(encoded: &[u8]) -> der::Result<[AnyRef<'_>; N]> {
     Vec::from_der(encoded)?.try_into().map_err(|_| der::ErrorKind::Failed.into())
 }

@@ -30,7 +30,6 @@ pub struct KeyEncapsulate {
     /// File for the ciphertext. Standard output by default, if the secret goes to a file
     #[arg(long, value_name = "FILE")]
     pub out: Option<StreamPath>,
-    /// The key and the secret.
     #[command(flatten)]
     pub with: KeyKem,
 }
@@ -67,7 +66,6 @@ pub struct KeyDecapsulate {
     /// File with the ciphertext. Standard input by default
     #[arg(long = "in", value_name = "FILE")]
     pub input: Option<StreamPath>,
-    /// The key and the secret.
     #[command(flatten)]
     pub with: KeyKem,
 }

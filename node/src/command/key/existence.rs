@@ -44,7 +44,6 @@ pub(crate) struct Presence<'a> {
     pub rivals: Vec<&'a ObjectRow>,
 }
 
-/// Pure.
 pub(crate) fn presence<'a>(wanted: Wanted<'_>, rows: &'a [ObjectRow]) -> Presence<'a> {
     let names = [(A::LABEL, wanted.label), (A::ID, wanted.id), (A::PUBLIC_KEY_INFO, wanted.public_key)];
     let names = Vec::from_iter(names.into_iter().filter_map(|(name, value)| Some((name, value?))));

@@ -40,7 +40,6 @@ pub struct KeyImport {
     /// The file must contain a public key, and no private key is imported
     #[arg(long)]
     pub public: bool,
-    /// Its attributes.
     #[command(flatten)]
     pub traits: KeyTraits,
     /// The same as FILE
@@ -96,14 +95,10 @@ enum FileOrKind {
     Kind(ImportKind),
 }
 
-/// The type of an imported object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImportKind {
-    /// A key.
     Key(KeyAlgorithm),
-    /// A certificate.
     Certificate,
-    /// A data object.
     Data,
 }
 

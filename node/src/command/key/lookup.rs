@@ -52,7 +52,6 @@ pub(crate) fn parse_key_name(name: &str) -> KeyName {
     }
 }
 
-/// Finds keys.
 #[derive(Clone, Copy, derive_new::new)]
 pub struct KeyLookup<'a, 'c> {
     objects: &'a Objects<'c>,

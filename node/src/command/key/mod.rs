@@ -34,7 +34,6 @@ pub struct KeyCommand {
     /// The partition of the keys. Without it, 'default'
     #[arg(long, global = true, value_name = "NAME")]
     pub partition: Option<Name>,
-    /// The command.
     #[command(subcommand)]
     pub action: Key,
 }

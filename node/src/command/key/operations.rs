@@ -46,7 +46,6 @@ pub struct KeyUse {
     pub at: Option<MemberName>,
 }
 
-/// An operation with a key.
 pub(crate) struct KeyOperation {
     pub object: ObjectId,
     pub kind: UseKind,
@@ -124,7 +123,6 @@ pub(crate) fn choose_mechanism(with: &KeyUse, row: &ObjectRow, purpose: Purpose)
     }
 }
 
-/// The result of an operation.
 pub(crate) struct OperationResult<'a> {
     /// The name of `bytes` in JSON.
     pub name: &'static str,

@@ -24,10 +24,8 @@ pub enum Format {
 /// Sign
 #[derive(Debug, Args)]
 pub struct KeySign {
-    /// The key and the mechanism.
     #[command(flatten)]
     pub with: KeyUse,
-    /// The data.
     #[command(flatten)]
     pub streams: Streams,
     /// Format of an ECDSA signature
@@ -67,7 +65,6 @@ impl Action for KeySign {
 /// Verify a signature
 #[derive(Debug, Args)]
 pub struct KeyVerify {
-    /// The key and the mechanism.
     #[command(flatten)]
     pub with: KeyUse,
     /// File with the data. Standard input by default

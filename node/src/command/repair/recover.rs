@@ -25,7 +25,6 @@ use tokio::runtime::Runtime;
     mut_arg("so_pin_env", |arg| arg.requires(Resettable::<clap::Id>::Reset).help("Environment variable with that PIN")),
 )]
 pub struct Recover {
-    /// Creation of the token.
     #[command(flatten)]
     pub token: CreateToken,
 }
@@ -45,7 +44,6 @@ pub struct ForceRestore {
     /// In a locked group: accept this member's token even if keys can be taken from it. NAME is the member's name
     #[arg(long, value_name = "NAME")]
     pub accept_token: Option<String>,
-    /// The token gets the same options as for `recover`.
     #[command(flatten)]
     pub repair: Recover,
 }

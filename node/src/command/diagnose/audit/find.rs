@@ -26,7 +26,6 @@ pub struct AuditFind {
     /// The partition of that key. Without it, 'default'
     #[arg(long, value_name = "NAME", requires = "key")]
     pub partition: Option<Name>,
-    /// The logs.
     #[command(flatten)]
     pub sources: Sources,
 }

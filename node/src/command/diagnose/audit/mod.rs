@@ -55,7 +55,6 @@ pub struct AuditVerify {
     /// Fetch and check the logs of all members, and name their gaps
     #[arg(long, conflicts_with_all = ["dir", "offline"])]
     pub all: bool,
-    /// The logs, with --all.
     #[command(flatten)]
     pub sources: Sources,
 }
@@ -75,7 +74,6 @@ pub struct AuditExport {
     /// Fetch and check the logs of all members, and merge them by time. Standard error names their gaps
     #[arg(long, conflicts_with_all = ["dir", "after"])]
     pub all: bool,
-    /// The logs, with --all.
     #[command(flatten)]
     pub sources: Sources,
 }
@@ -176,7 +174,6 @@ async fn export_all(client: Requests<'_>, global: &Global, options: &AuditExport
 /// The answer of each member.
 type Holders = Vec<(MemberId, Result<HeldAuditHeads, ApiError>)>;
 
-/// `audit export`.
 fn export(global: &Global, options: &AuditExport) -> Result<()> {
     let dir = directory(global, options.dir.as_ref())?;
     existing_files(&dir)?;
@@ -203,7 +200,6 @@ fn verify_offline(global: &Global, options: &AuditVerify) -> Result<CommandOutpu
     report(global, &audit::verify(&dir, &[]).map_err(read_error(&dir))?, &[])
 }
 
-/// `audit verify`.
 async fn verify(client: Requests<'_>, global: &Global, options: &AuditVerify) -> Result<CommandOutput> {
     let (dir, member) = (directory(global, options.dir.as_ref())?, author(client, global, options).await?);
     let (mut result, holders) = verify_with_heads(client, &dir, member).await?;

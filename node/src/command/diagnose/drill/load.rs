@@ -53,7 +53,6 @@ impl LoadStats {
         }
     }
 
-    /// The sum of both.
     pub fn merge(self, other: Self) -> Self {
         Self {
             done: self.done + other.done,

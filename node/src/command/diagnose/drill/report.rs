@@ -4,7 +4,6 @@ use super::load::LoadStats;
 use crate::command::prelude::*;
 use crate::time_format::millis;
 
-/// The result of a drill.
 pub(super) struct DrillReport {
     pub seconds: u64,
     pub signatures: LoadStats,
@@ -38,7 +37,6 @@ impl DrillReport {
         self.signatures.lost + self.changes.lost
     }
 
-    /// The report as text and JSON.
     pub fn view(&self) -> CommandOutput {
         let summary = match (self.problem(), self.without_primary) {
             (None, Some(time)) => format!(

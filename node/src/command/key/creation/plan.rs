@@ -17,10 +17,8 @@ use std::collections::BTreeSet;
 /// The length of the ids that `key create` chooses, bytes.
 const SHORT_ID_BYTES: usize = 8;
 
-/// What a command does.
 #[derive(Default)]
 pub(crate) struct Plan<'a> {
-    /// The objects to create.
     pub new: Vec<(NewObject, Attributes)>,
     /// Existing objects that take the place of new ones.
     pub present: Vec<&'a ObjectRow>,

@@ -16,7 +16,6 @@ const TOKEN_MAX_BYTES: usize = 256 << 20;
 /// The contents of a token's object files, by their paths. An error says why a file cannot be read.
 pub(super) type Files = BTreeMap<PathBuf, Result<Zeroizing<Vec<u8>>, String>>;
 
-/// The directory of one token.
 pub(super) struct Directory {
     path: PathBuf,
     pub token: Token,

@@ -15,7 +15,6 @@ use std::collections::BTreeSet;
 /// The beginning of the CKA_ID of everything that a member keeps in its token.
 const MEMBER_TAG: &[u8] = b"kr1:";
 
-/// An object of the token.
 pub(super) struct Source {
     /// The name of its file.
     pub file: String,
