@@ -1,6 +1,7 @@
-//! Finds a member by its id or by its name, and the places of former members.
+//! What the commands about one member ask first: its id, what only it can do, and the places of former members.
 
 use super::prelude::*;
+use keyraft::operations::members::lost_with;
 use keyraft::operations::status::gather::places;
 use keyraft_core::domain::Places;
 
@@ -32,4 +33,13 @@ pub(crate) async fn find_optional_member(
 pub(crate) async fn vacant_places(client: Requests<'_>) -> Result<Places> {
     let group = client.status().await?;
     Ok(places(&client, &group).await?)
+}
+
+/// Prints and returns what only this member can do. A missing answer does not stop the command.
+pub(crate) async fn warn_if_last(client: Requests<'_>, group: &GroupStatus, member: MemberId) -> Vec<String> {
+    let warnings = lost_with(&client, group, member).await.unwrap_or_default();
+    for warning in &warnings {
+        eprintln!("warning: {warning}");
+    }
+    warnings
 }

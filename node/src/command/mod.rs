@@ -3,8 +3,7 @@
 #[macro_use]
 mod action; // what a command consists of
 pub(crate) mod credentials; // writes the folder of an application or an operator
-mod dependencies; // what only some members can do
-mod member_lookup; // finds a member by id or name
+mod member_lookup; // finds a member by id or name, and what depends on it
 mod own_lists; // lists without a quorum
 pub(crate) mod prelude; // what nearly every command uses
 pub(crate) mod report; // prints results

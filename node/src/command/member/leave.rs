@@ -1,7 +1,7 @@
 //! `member leave`: a removal that scripts can run, because it never costs the quorum and can be repeated.
 
 use super::remove::{Statement, removed_before};
-use crate::command::dependencies::warn_if_last;
+use crate::command::member_lookup::warn_if_last;
 use crate::command::prelude::*;
 use keyraft::operations::{clients, members};
 

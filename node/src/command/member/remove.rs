@@ -1,7 +1,6 @@
 //! `member remove`, and what an operator states about the machine of a removed member.
 
-use crate::command::dependencies::warn_if_last;
-use crate::command::member_lookup::find_member;
+use crate::command::member_lookup::{find_member, warn_if_last};
 use crate::command::prelude::*;
 use crate::command::repair::force_quorum::confirm_group;
 use keyraft::operations::finality;

@@ -1,6 +1,5 @@
 //! `value`: the commands for the values of one partition.
 
-mod failure; // the exit codes of calls about values
 mod read; // `value get` and `value list`
 mod watch; // `value watch`
 mod write; // `value put` and `value delete`
@@ -8,6 +7,7 @@ mod write; // `value put` and `value delete`
 use super::prelude::*;
 use crate::cli::global::default_partition;
 use crate::cli::help::Help;
+use keyraft_client::objects::ValueError;
 
 /// Store, read and watch small secrets by name
 #[derive(Debug, Args)]
@@ -47,4 +47,23 @@ impl Action for ValueCommand {
         let partition = self.partition.clone().unwrap_or_else(default_partition);
         self.action.run(client.in_partition(&partition).await?, global).await
     }
+}
+
+impl From<ValueError> for CommandError {
+    fn from(error: ValueError) -> Self {
+        match error {
+            ValueError::ConditionFailed { .. } => {
+                Self::new(Exit::ConditionFailed, error, "'keyraft value list' shows the present revisions")
+            }
+            ValueError::TooOld(_) | ValueError::ForeignRevision(_) => {
+                Self::new(Exit::RevisionUnavailable, error, "'keyraft value list' prints that revision")
+            }
+            ValueError::Invalid(_) | ValueError::Failed(_) => ApiError::from(error).into(),
+        }
+    }
+}
+
+fn not_found(name: &str) -> CommandError {
+    let what = format!("there is no value '{}'", printable(name));
+    CommandError::new(Exit::NotFound, what, "'keyraft value list' shows the values of a partition")
 }

@@ -1,6 +1,6 @@
 //! `value get` and `value list`.
 
-use super::failure::not_found;
+use super::not_found;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;

@@ -1,6 +1,6 @@
 //! `value put` and `value delete`.
 
-use super::failure::not_found;
+use super::not_found;
 use crate::command::prelude::*;
 use crate::command::streams;
 use keyraft_core::domain::Revision;

@@ -3,8 +3,8 @@
 mod load; // the load
 mod report; // the result
 
-use crate::command::dependencies::warn_if_last;
 use crate::command::key::lookup::with_label;
+use crate::command::member_lookup::warn_if_last;
 use crate::command::prelude::*;
 use crate::member_client::MemberClient;
 use crate::process;
