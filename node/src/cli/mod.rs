@@ -1,4 +1,22 @@
 //! Reads the command line.
+//!
+//! The types of the commands' arguments are its only description. clap derives the parser from them, and their comments
+//! become the help, the man pages, the completions and docs/reference/commands.md. Tests parse every command of the manual
+//! and every example of the help with the same parser, so none of these can name a flag that does not exist.
+//!
+//! Scripts depend on the command line. So each command and flag has one name, and a listing of each release proves that
+//! its names and defaults are still accepted.
+//!
+//! [`Cli::read`] adds what clap cannot decide, because it depends on where a value came from or on the whole line:
+//!
+//! - A member that the line names wins over an operator's folder in the environment. Otherwise a variable that was left in
+//!   a shell could send a change to another group.
+//! - A configuration in the working directory is the default only if the machine has none, and only if the user or root
+//!   owns it, because a configuration names a library to load.
+//! - `-` is a standard stream for the arguments whose type says so, and an error for all other paths.
+//! - The verb says whether the command only reads, which decides how a failure and an answer without a quorum are reported.
+//!
+//! A usage error repeats what was typed. It is escaped like all other output, and is JSON if `--json` asks for that.
 
 pub(crate) mod confirmation; // asks before what cannot be undone
 pub(crate) mod global; // the options of all commands

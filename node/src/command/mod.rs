@@ -1,4 +1,21 @@
 //! The commands. Each is one file with its arguments, its `Action` and its output, and one line of [`Command`].
+//!
+//! A command runs in three steps:
+//!
+//! 1. Its `scope` says whether it concerns the group, one member, or the files on this machine. With `--operator`, a command
+//!    that would reach another member than the operator means is refused before anything is sent.
+//! 2. Its `start` does the work. By default that asks the command's `question` on a terminal, connects, and calls `run` with
+//!    the way to the member. A command for a stopped member, or one that needs no member, overrides `start`. The verbs of
+//!    `key` and `value` share one connection in their partition, so only their noun's `start` is called.
+//! 3. It returns a text and a JSON value, and `--json` selects what is printed. The JSON's fields are declared with
+//!    `fields!`, because scripts depend on their names and types. The text is for people, and may change.
+//!
+//! What every command at a member needs happens around `run`, so that a new command cannot forget it. A change that waits
+//! for approval shows its request. A list that no quorum confirms gets a warning. A revocation that is not final yet ends
+//! with its own exit code, although the change was made.
+//!
+//! `run` gets its requests from the caller, and opens no connection to this member itself. So the fault tester executes the
+//! same commands at simulated members.
 
 #[macro_use]
 mod action; // what a command consists of

@@ -1,4 +1,8 @@
-//! `backup`.
+//! `backup`: writes, examines and restores the files that only the recovery key decrypts.
+//!
+//! The verbs differ in what they need. `create` needs a member, but no private recovery key. `verify` and `list` need no
+//! member, so that a backup can be examined on the offline machine that has the key. `restore --key` needs both, and brings
+//! single keys into the running group. `restore` alone needs the key and a machine that is no member yet.
 
 mod contents; // `backup verify` and `backup list`
 mod create; // `backup create`

@@ -1,4 +1,8 @@
-//! `ceremony`.
+//! `ceremony`: the changes of a locked group that need the private recovery key.
+//!
+//! That key stays on an offline machine, so a ceremony is an exchange of two files. A member writes a request,
+//! `ceremony answer` turns it into an answer on that machine, and `ceremony apply` gives the answer to the group. The
+//! offline machine cannot ask the group whose public keys the request has, so a person confirms their fingerprints.
 
 mod answer; // the steps that need no member
 pub(super) mod fingerprints; // confirms public keys

@@ -1,7 +1,15 @@
 //! `client`: applications with a certificate, and the users of sockets.
+//!
+//! The group knows an application by its TLS key, which never leaves the folder that the command writes. `client add` and
+//! `client renew` send one request, the enrollment, which lists the public key and returns its certificate. So a client is
+//! added with its partition, role and login, or not at all.
+//!
+//! The command can fail after the group has listed the key, or has to be repeated after an approval. So the key is written
+//! first, under a name that marks it as pending, and gets its own name when the folder is complete. The same command finds
+//! it there and asks for the same key again, which the group answers like the first time.
 
 pub(crate) mod add; // `client add`
-pub(crate) mod enrollment; // `client renew`, and `client add` for KMIP
+pub(crate) mod enrollment; // what `client add` and `client renew` send and write
 pub(crate) mod files; // the requests, certificates and keys of clients
 mod grants; // the roles of clients in partitions
 mod quota; // `client quota`
