@@ -1,14 +1,16 @@
 //! Creates, starts, checks and recovers the member of this configuration.
 //! Combines the engine with the storage.
 
+pub(crate) mod errors; // the exit codes of errors
 mod new_member; // creates a member
 pub mod seal_pin; // `token seal-pin`
 
+use errors::{data_dir_error, start_error, storage_error};
 use keyraft_core::bounded_read;
 use new_member::check_address_free;
 pub use new_member::{NewMember, already_created, clear_attempt, existing_member, must_rejoin};
 
-use crate::config::Config;
+use crate::config::{Config, secret_files};
 use crate::exit::{CommandError, Exit, Result};
 use crate::process;
 use crate::secret::{SecretPurpose, SecretSource};
@@ -19,13 +21,10 @@ use keyraft_core::events::Event;
 use keyraft_core::group_size;
 use keyraft_core::limits;
 use keyraft_core::text;
-use keyraft_engine::member::{
-    DataDirError, Engine, RecoveryPlan, SetupAttempt, StartError, data_dir, setup_attempt,
-};
+use keyraft_engine::member::{Engine, RecoveryPlan, SetupAttempt, StartError, data_dir, setup_attempt};
 use keyraft_engine::raft::ConsensusError;
 use keyraft_engine::{member, virtual_slot};
-use keyraft_migrate::MigrateError;
-use keyraft_protocol::{FailureKind, SecretBytes};
+use keyraft_protocol::SecretBytes;
 use keyraft_storage::{RaftLog, Storage, StorageError};
 use keyraft_token as token;
 use keyraft_token::{Pin, TokenError};
@@ -245,7 +244,7 @@ pub async fn check_stopped(config: &Config) -> Result<Findings> {
     }
     drop(open_store);
     findings.errors.extend(config.read_formation().err().map(|problem| problem.message));
-    findings.errors.extend(member::private_key_finding(&crate::recovery_key::files::beside(&config.path)));
+    findings.errors.extend(member::private_key_finding(&secret_files::recovery_key_beside(&config.path)));
     findings.errors.splice(0..0, store_error);
     Ok(findings)
 }
@@ -276,7 +275,7 @@ impl RunningMember {
         again: bool,
     ) -> Result<Self> {
         let member = config.member_config()?;
-        let files = Some(crate::setup::secret_files(&config.path));
+        let files = Some(secret_files::beside(&config.path));
         let started =
             Engine::start_after_check(member, formation, token, files, storage.log, storage.store).await;
         started.map(Self).map_err(|error| match error {
@@ -376,89 +375,4 @@ fn member_storage_error(config: &Config, identity: &data_dir::Identity, error: S
         Some(_) | None => format!("this member is {member}: 'keyraft member remove {member}'"),
     };
     CommandError { help, ..storage_error(error) }
-}
-
-fn storage_error(error: StorageError) -> CommandError {
-    // systemd does not restart the unit if that would not help.
-    let exit = match &error {
-        StorageError::InUse { .. } | StorageError::Damaged { .. } | StorageError::Version { .. } => {
-            Exit::Refused
-        }
-        error if error.is_full() => Exit::Refused,
-        _ => Exit::Unexpected,
-    };
-    CommandError::new(exit, error, "")
-}
-
-fn data_dir_error(error: DataDirError) -> CommandError {
-    let exit = match error {
-        DataDirError::Empty(_)
-        | DataDirError::Occupied(_)
-        | DataDirError::Open { .. }
-        | DataDirError::Release { .. }
-        | DataDirError::NeedsMigration(_)
-        | DataDirError::Damaged { .. } => Exit::Refused,
-        DataDirError::Io { .. } => Exit::Unexpected,
-    };
-    CommandError::new(exit, error, "")
-}
-
-fn start_error(error: StartError) -> CommandError {
-    let exit = match error {
-        StartError::Direct(_) | StartError::Domains(_) => Exit::Unexpected,
-        StartError::DataDir(error) => return data_dir_error(error),
-        // The member was refused, not the user of the command.
-        StartError::Group(failure) if failure.kind == FailureKind::Forbidden => {
-            return CommandError::refused(failure.message, "");
-        }
-        StartError::Group(failure) => return failure.into(),
-        StartError::Token(TokenError::Exists { .. }) => Exit::Refused,
-        StartError::Token(_)
-        | StartError::RecoveryKeyRefused(_)
-        | StartError::SmkAbsent { .. }
-        | StartError::SmkForeign { .. }
-        | StartError::PinRefusedBefore(_)
-        | StartError::RefusedPins(_)
-        | StartError::Locked(_) => Exit::Token,
-        StartError::Handshake(_)
-        | StartError::Pin(_)
-        | StartError::ClusterEpoch { .. }
-        | StartError::NotInGroup
-        | StartError::Release(_)
-        | StartError::NoOtherMember(_)
-        | StartError::Backup(_)
-        | StartError::TokenHasOtherKeys
-        | StartError::NoRecoveryKey
-        | StartError::OtherRecoveryKey(_)
-        | StartError::OtherMembersRunning(_)
-        | StartError::OnlyVoter(_)
-        | StartError::KeysNotCloned(_)
-        | StartError::NoLockedSmk(_)
-        | StartError::TokenNotAccepted { .. }
-        | StartError::CreatedOtherwise { .. }
-        | StartError::JoinedOtherGroup { .. }
-        | StartError::QuorumReachable(_) => Exit::Refused,
-        StartError::NoMemberReachable(_) => Exit::Unreachable,
-        StartError::Listen { .. } | StartError::OtherConfiguration { .. } => Exit::Config,
-        // systemd does not restart the unit if that would not help.
-        StartError::Consensus(ConsensusError::Gap { .. }) => Exit::Refused,
-        StartError::Consensus(_) | StartError::Pki(_) | StartError::Random(_) | StartError::Envelope(_) => {
-            Exit::Unexpected
-        }
-    };
-    CommandError::new(exit, error, "")
-}
-
-pub(crate) fn migrate_error(error: MigrateError) -> CommandError {
-    let problem = match error {
-        MigrateError::Unfinished { .. } => return CommandError::unexpected(error),
-        MigrateError::Member(error) => start_error(error),
-        MigrateError::Storage(error) => storage_error(error),
-        MigrateError::Io { .. } => CommandError::unexpected(error),
-        MigrateError::InUse(_)
-        | MigrateError::OtherMemberRuns { .. }
-        | MigrateError::Damaged(_)
-        | MigrateError::NotInGroup(_) => CommandError::refused(error, ""),
-    };
-    CommandError { help: "nothing was migrated, and the data directory is as it was".into(), ..problem }
 }

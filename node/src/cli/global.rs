@@ -3,10 +3,11 @@
 use super::values;
 use crate::cli::confirmation::should_ask;
 use crate::config::Config;
-use crate::engine::{self, SocketClient};
+use crate::engine::errors::migrate_error;
 use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::MemberClient;
 use crate::member_client::operator::connect_as_operator;
+use crate::member_client::socket::SocketClient;
 use crate::process;
 use clap::Args;
 use keyraft_core::domain::{HostPort, KeyAlgorithm, Name, PartitionId};
@@ -136,7 +137,7 @@ impl Global {
     pub(crate) fn load_stopped_member_config(&self) -> Result<Config> {
         let config = self.load_member_config()?;
         process::check_data_owner(&config)?;
-        keyraft_migrate::finish_interrupted(&config.data).map_err(engine::migrate_error)?;
+        keyraft_migrate::finish_interrupted(&config.data).map_err(migrate_error)?;
         Ok(config)
     }
 }

@@ -17,6 +17,7 @@ mod file; // the file as it is written
 mod formation; // the peers
 mod member; // the engine's settings, with the secrets
 mod schema; // the example, the reference, and errors about single keys
+pub(crate) mod secret_files; // the secrets beside the file
 #[cfg(test)]
 mod tests;
 mod values; // the types of values

@@ -1,6 +1,7 @@
 //! Reads what a new member needs, before anything is created, and explains why it could not be brought up.
 
-use super::{CreatedMember, data_dir_error, new_token_pin, start_error, storage_error};
+use super::errors::{data_dir_error, start_error, storage_error};
+use super::{CreatedMember, new_token_pin};
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::inputs::Inputs;

@@ -2,6 +2,8 @@
 
 use super::private::{PrivateKeySource, decode};
 use crate::command::prelude::*;
+pub(crate) use crate::config::secret_files::PRIVATE;
+use crate::config::secret_files::recovery_key_beside;
 use crate::encoding::to_pem;
 use crate::process;
 use crate::secret::shell_quote;
@@ -14,8 +16,6 @@ use keyraft_engine::member::private_key_finding;
 use std::fs;
 use zeroize::Zeroizing;
 
-/// The name of the file with the private key.
-pub(crate) const PRIVATE: &str = "recovery.key";
 /// The name of the file with the public key.
 pub(crate) const PUBLIC: &str = "recovery.pem";
 
@@ -64,14 +64,10 @@ pub(crate) fn generate() -> Result<Zeroizing<Vec<u8>>> {
     recovery_key::generate().ok_or_else(failed)
 }
 
-/// Where the `setup` of earlier releases has left the private key: next to a member's configuration.
-pub(crate) fn beside(config: &Path) -> PathBuf {
-    config.with_file_name(PRIVATE)
-}
-
-/// An error if the private key is [`beside`] this configuration.
+/// An error if the private key is beside this configuration.
 pub(crate) fn check_absent(config: &Path) -> Result<()> {
-    private_key_finding(&beside(config)).map_or(Ok(()), |finding| Err(CommandError::refused(finding, "")))
+    private_key_finding(&recovery_key_beside(config))
+        .map_or(Ok(()), |finding| Err(CommandError::refused(finding, "")))
 }
 
 fn write(pkcs8: &[u8], options: &KeyFiles, next: &str) -> Result<CommandOutput> {

@@ -6,6 +6,8 @@ use super::plan::{Group, Mode, Plan, random_pin};
 use crate::cli::global::DEFAULT_CONFIG;
 use crate::client_folder;
 use crate::config::Config;
+use crate::config::secret_files::recovery_key_beside;
+pub(super) use crate::config::secret_files::{SO_PIN, USER_PIN};
 use crate::encoding::authority_pem_with;
 use crate::exit::{CommandError, Exit, Result};
 use crate::process::passwd;
@@ -13,9 +15,9 @@ use crate::recovery_key;
 use crate::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::bounded_read;
-use keyraft_core::domain::{Fingerprint, Role};
+use keyraft_core::domain::Fingerprint;
 use keyraft_core::limits::CREDENTIALS_FILE_MAX_BYTES;
-use keyraft_engine::member::{SecretFiles, data_dir};
+use keyraft_engine::member::data_dir;
 use keyraft_engine::transport::pki;
 use keyraft_protocol::Topology;
 use rustix::fs::OFlags;
@@ -36,8 +38,6 @@ pub(super) const JOIN_SECRET: &str = "join-secret";
 pub(super) const TOKEN_PIN: &str = "token-pin";
 pub(super) const TOKEN_SO_PIN: &str = "token-so-pin";
 pub(super) const DOMAIN_SECRET: &str = "domain-secret";
-pub(super) const USER_PIN: &str = "user-pin";
-pub(super) const SO_PIN: &str = "so-pin";
 /// The keys of the configuration that options have set, with the values of the last run, and the copies of
 /// secrets that follow an option.
 const OPTIONS: &str = "setup-options";
@@ -53,15 +53,6 @@ const UNFINISHED: &str = "setup-unfinished";
 const MODE: &str = "setup-unfinished/mode";
 /// The next attempt uses the same secret of the domain, because the record of refused PINs depends on it.
 pub(super) const GENERATED_SECRET: &str = "setup-unfinished/domain-secret";
-
-/// The secrets of the group that may be beside this configuration.
-pub(crate) fn secret_files(config: &Path) -> SecretFiles {
-    let pins = [(Role::User, USER_PIN), (Role::SecurityOfficer, SO_PIN)];
-    SecretFiles {
-        recovery_key: recovery_key::files::beside(config),
-        pins: pins.map(|(role, name)| (role, config.with_file_name(name))),
-    }
-}
 
 /// How far earlier runs of setup have come.
 pub(super) enum Progress {
@@ -283,7 +274,7 @@ impl Installation {
 
     /// The private recovery key, if it is beside the member.
     pub fn private_recovery_key(&self) -> Option<PathBuf> {
-        Some(recovery_key::files::beside(&self.config)).filter(|path| path.exists())
+        Some(recovery_key_beside(&self.config)).filter(|path| path.exists())
     }
 
     /// Reads a secret that [`Installation::write`] has written.

@@ -45,7 +45,6 @@ mod summary; // what was set up, and the next steps
 
 pub(crate) use address::of_peers as peer_addresses;
 pub use arguments::Setup;
-pub(crate) use files::secret_files;
 pub use invitation::SetupInvitation;
 pub(crate) use invitation::invite;
 pub use member::SetupMember;

@@ -136,7 +136,8 @@ impl Action for KeyImport {
                     "name a file, or use only --token, --password-file, --partition, --protect and --allow-duplicate",
                 ));
             }
-            return token_import::run(self, directory, client, global).await;
+            let (token, password_file) = (self.token.as_deref(), self.password_file.as_deref());
+            return token_import::run(directory, token, password_file, &self.traits, client, global).await;
         }
         if self.token.is_some() {
             return Err(CommandError::usage("--token needs a directory of SoftHSM tokens", "check the path"));

@@ -1,7 +1,7 @@
 //! `migrate`: converts the data directory of a stopped member of commit b75852a.
 
 use crate::command::prelude::*;
-use crate::engine::migrate_error;
+use crate::engine::errors::migrate_error;
 use keyraft_migrate::{Migration, OtherMember, Summary};
 
 /// Convert the data directory of a build from before 0.1.0 (commit b75852a). The member must be stopped

@@ -6,7 +6,7 @@ mod source; // what each object becomes (pure)
 mod transfer; // creates what the partition lacks
 
 use super::creation::libp11;
-use super::import::KeyImport;
+use super::creation::traits::KeyTraits;
 use super::selection::ids_of;
 use crate::command::prelude::*;
 use crate::command::report::spinner;
@@ -24,23 +24,25 @@ use zeroize::Zeroizing;
 type Sources = BTreeMap<(A, Vec<u8>), Vec<Source>>;
 
 pub(super) async fn run(
-    import: &KeyImport,
     path: &Path,
+    token: Option<&str>,
+    password_file: Option<&Path>,
+    traits: &KeyTraits,
     client: Requests<'_>,
     global: &Global,
 ) -> Result<CommandOutput> {
-    let directory = Directory::find(path, import.token.as_deref())?;
+    let directory = Directory::find(path, token)?;
     let mut warnings = directory.missing_files()?;
     let lost = warnings.len();
     keyraft_token::key_math::init();
-    let key = directory.token.unlock(&user_pin(import, &directory)?);
+    let key = directory.token.unlock(&user_pin(password_file, &directory)?);
     let key = key.map_err(|error| in_file(&directory.token_file(), error))?;
     let (files, sources) = read(&directory, &key, &mut warnings)?;
     let count = lost + sources.values().map(Vec::len).sum::<usize>();
     let objects = client.objects()?;
     let progress = spinner("importing", global.json);
     let (mut results, mut rows) = (Vec::new(), Vec::new());
-    let own_names = (!import.traits.allow_duplicate).then(|| names_of(sources.values().flatten()));
+    let own_names = (!traits.allow_duplicate).then(|| names_of(sources.values().flatten()));
     for (name, namesakes) in &sources {
         let done = format!("{} of {count} objects are done", results.len());
         progress.set_message(done.clone());
@@ -60,7 +62,7 @@ pub(super) async fn run(
     // The objects exist, so their list must be printed whatever fails now.
     let mut protection = Ok(());
     // Only now, because a protected key would keep out the token's other keys with its label or id.
-    if import.traits.protect {
+    if traits.protect {
         protection = objects.change_each(&global.partition(), PartitionChange::Protect, &ids_of(&rows)).await;
         warnings.extend(super::restrict::extractable_warnings(&rows));
     }
@@ -89,9 +91,9 @@ pub(super) async fn run(
     )
 }
 
-fn user_pin(import: &KeyImport, directory: &Directory) -> Result<Zeroizing<Vec<u8>>> {
-    if import.password_file.is_some() || std::env::var_os(KEY_PASSWORD_VARIABLE).is_some() {
-        return key_file_password(import.password_file.as_deref());
+fn user_pin(password_file: Option<&Path>, directory: &Directory) -> Result<Zeroizing<Vec<u8>>> {
+    if password_file.is_some() || std::env::var_os(KEY_PASSWORD_VARIABLE).is_some() {
+        return key_file_password(password_file);
     }
     let what = format!("the user PIN of the token {}", directory.describe());
     ask_hidden(&what)?.ok_or_else(|| {
