@@ -1,16 +1,23 @@
-//! `keyraft demo`: processes form a group, create keys, lose their primary by SIGKILL, continue without it,
-//! and readmit it. Prints the number of successful checks. The exit code is 0 only if all of them succeeded.
-//! With `--start`, the group is only formed, and is left running for the user.
+//! `keyraft demo`: a group on one machine, which shows a failover or serves for trials.
+//!
+//! The members form a group, create keys, lose their primary by SIGKILL, continue without it, and readmit it. The exit code
+//! is 0 only if every check has succeeded. With `--start`, the group is only formed, and is left running for the user.
+//!
+//! The demo is evidence, so nothing in it is simulated. Each member is a process that `init` or `join` has created and that
+//! `serve` runs, as on a real machine. It needs a process in any case, to be killed, and because SoftHSM finds its tokens by
+//! a variable of the environment. No token vouches for itself either: another library verifies the signatures, and one
+//! member's token checks the ciphertexts and MACs of another.
+//!
+//! The demo leaves nothing that the user has not asked for. Its members end with it, even if it is killed, and their
+//! directory is deleted. A lasting group is released from that only after all steps have succeeded.
 
 mod arguments; // the command line
 mod group; // the demo's members
 mod key_checks; // uses each key at a member
 mod lasting; // starts and stops a group that outlives the command
-mod record; // recognizes the directory of such a group
 mod report; // the output
 pub mod signature_check; // verifies signatures outside of the tokens
-mod steps; // the steps
-mod token; // the members' tokens
+mod steps; // what is demonstrated, in its order
 
 pub use arguments::Demo;
 pub use group::{free_ports, softhsm_conf};
@@ -18,9 +25,8 @@ pub use group::{free_ports, softhsm_conf};
 use crate::command::prelude::*;
 use crate::process;
 use futures::FutureExt;
-use group::Group;
+use group::{Group, TokenKind};
 use report::{DemoReport, Stream};
-use token::TokenKind;
 
 impl Action for Demo {
     const TASK: Task = Task::SetUp(9);
@@ -41,7 +47,7 @@ impl Action for Demo {
 /// Creates a lasting group, or starts it again. After an error or Ctrl-C, the processes that this command has started
 /// are ended, and the directory is deleted only if the group is new.
 async fn start(options: &Demo, dir: &Path) -> Result<CommandOutput> {
-    let (signal, existing) = (receive_signals(), record::existing(dir, options)?);
+    let (signal, existing) = (receive_signals(), lasting::existing(dir, options)?);
     let is_new = existing.is_none();
     let mut group =
         existing.map_or_else(|| Group::prepare(options, &TokenKind::find(&options.settings.token)?), Ok)?;

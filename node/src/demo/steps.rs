@@ -1,11 +1,10 @@
 //! The steps of the demo.
 
 use super::arguments::Demo;
-use super::group::{Group, STEP_LIMIT};
+use super::group::{CHECK_INTERVAL, Group, STEP_LIMIT, TokenKind};
 use super::key_checks::{self, DemoKey};
-use super::record::record;
+use super::lasting::record;
 use super::report::{DemoReport, format_time};
-use super::token::TokenKind;
 use crate::command::diagnose::coverage::coverage;
 use crate::command::key::lookup::with_label;
 use crate::exit::{CommandError, Exit, Result};
@@ -18,10 +17,6 @@ use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, UseKind};
 use keyraft_core::limits;
 use keyraft_protocol::{CoverageState, GroupStatus};
 use std::collections::BTreeSet;
-use std::time::Duration;
-
-/// Interval in which conditions are checked.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Runs all steps. A failed check ends the demo.
 pub(super) async fn run_steps(

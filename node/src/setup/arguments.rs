@@ -10,6 +10,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
+pub(super) const DEFAULT_DATA: &str = "/var/lib/keyraft";
+
 /// Make this machine a member of a new, an existing or a restored group. Writes the member's configuration and
 /// secrets, starts the member, and configures the machine's applications. If none of --new-group, --join, --peers and
 /// --restore is given, asks questions on the terminal. If the member exists, applies the options that have changed
@@ -81,7 +83,7 @@ pub struct Setup {
     #[arg(long, env = "KEYRAFT_KMIP_TLS12", value_parser = BoolishValueParser::new())]
     pub kmip_tls12: bool,
     /// Data directory
-    #[arg(long, env = "KEYRAFT_DATA", value_name = "DIR", default_value = super::files::DEFAULT_DATA)]
+    #[arg(long, env = "KEYRAFT_DATA", value_name = "DIR", default_value = DEFAULT_DATA)]
     pub data: PathBuf,
     /// Label of a new group's virtual token. By default keyraft
     #[arg(long, env = "KEYRAFT_LABEL", value_parser = values::label)]

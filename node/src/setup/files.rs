@@ -32,8 +32,6 @@ pub(super) const MEMBER_USER: &str = "keyraft";
 /// The Unix group whose users may use the keys.
 pub(super) const APPLICATIONS_GROUP: &str = "keyraft-pkcs11";
 
-pub(super) const DEFAULT_DATA: &str = "/var/lib/keyraft";
-
 pub(super) const JOIN_SECRET: &str = "join-secret";
 pub(super) const TOKEN_PIN: &str = "token-pin";
 pub(super) const TOKEN_SO_PIN: &str = "token-so-pin";

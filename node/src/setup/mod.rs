@@ -29,17 +29,14 @@ mod files; // the files of an installation, with their owners and modes
 mod group; // the steps that need a running member
 mod invitation; // an invitation with the secrets that a new machine needs
 mod member; // creates the member as its own user
-mod options; // makes the plan from the options
-mod permissions; // what a token may need beyond the sandbox
+mod options; // makes the plan from the options and from questions
 mod plan; // what will be set up
 mod processes; // starts the member
-mod questions; // asks on a terminal
 mod recovery_key; // reads or generates the recovery key of a new group
 mod repetition; // compares and updates an existing member
 mod restore; // verifies a backup, and writes new folders for its clients and operators
 mod sandbox; // tries the token in the unit, and writes its drop-in
-mod secret_copies; // which copies of secrets a later run replaces
-mod settings; // the keys of the configuration that options set
+mod settings; // the keys of the configuration and the secrets that options set
 mod signals; // ends setup at SIGTERM and SIGINT
 mod summary; // what was set up, and the next steps
 

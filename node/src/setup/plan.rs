@@ -1,7 +1,6 @@
 //! What will be set up.
 
 use super::arguments::Setup;
-use super::recovery_key::RecoveryKey;
 use crate::command::install::init::InitLock;
 use crate::encoding::hex;
 use crate::engine::Invitation;
@@ -97,6 +96,20 @@ pub(super) enum Group {
     New { label: String, so_pin: Zeroizing<String>, recovery_key: Option<RecoveryKey>, lock: InitLock },
     Existing(Invitation),
     Restored { backup: PathBuf, recovery_key: PrivateKeySource, accept_token: Option<String> },
+}
+
+/// A recovery key in PEM.
+pub(super) struct RecoveryKey {
+    pub public: String,
+    /// The private key and its destination. None if the operator has it already.
+    pub private: Option<(Zeroizing<String>, Destination)>,
+}
+
+pub(super) enum Destination {
+    StandardOutput,
+    /// A pipe or a terminal.
+    Stream(PathBuf),
+    NewFile(PathBuf),
 }
 
 impl Plan {

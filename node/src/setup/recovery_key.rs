@@ -1,7 +1,8 @@
 //! The recovery key of a new group. Its private half goes where the operator says, and never beside the member.
 
-use super::arguments::Setup;
+use super::arguments::{DEFAULT_DATA, Setup};
 use super::files::{self, Installation};
+use super::plan::{Destination, RecoveryKey};
 use crate::command::streams::is_same_file;
 use crate::encoding::to_pem;
 use crate::exit::{CommandError, Result};
@@ -11,25 +12,11 @@ use crate::text_file::{check_creatable, create_file};
 use keyraft_core::staged_file::directory_of;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use zeroize::Zeroizing;
 
 /// The value of `--recovery-key-out` for standard output.
 pub(super) const STANDARD_OUTPUT: &str = "-";
-
-/// A recovery key in PEM.
-pub(super) struct RecoveryKey {
-    pub public: String,
-    /// The private key and its destination. None if the operator has it already.
-    private: Option<(Zeroizing<String>, Destination)>,
-}
-
-enum Destination {
-    StandardOutput,
-    /// A pipe or a terminal.
-    Stream(PathBuf),
-    NewFile(PathBuf),
-}
 
 /// The number of options that say where the recovery key comes from.
 pub(super) fn choices(options: &Setup) -> usize {
@@ -95,7 +82,7 @@ fn destination(out: &Path, options: &Setup, installation: &Installation) -> Resu
     }
     let dir = fs::canonicalize(directory_of(out)).map_err(|error| refuse(error.to_string()))?;
     // In the image, the default is the volume that has both of the others.
-    for own in [directory_of(&installation.config), &installation.data, Path::new(files::DEFAULT_DATA)] {
+    for own in [directory_of(&installation.config), &installation.data, Path::new(DEFAULT_DATA)] {
         if fs::canonicalize(own).is_ok_and(|own| dir.starts_with(own)) {
             return Err(refuse(format!(
                 "the private key must not stay with the member's files in {}",

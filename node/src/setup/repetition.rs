@@ -1,10 +1,10 @@
 //! A run of setup that finds a member: what it refuses, and what it changes.
 
-use super::arguments::Setup;
+use super::arguments::{DEFAULT_DATA, Setup};
 use super::files::{self, Installation};
 use super::invitation::{SetupInvitation, read_invitation};
 use super::plan::{Mode, invitation_variable};
-use super::{address, secret_copies, settings};
+use super::{address, settings};
 use crate::command::prelude::*;
 use keyraft_engine::member::FIRST_MEMBER;
 use keyraft_protocol::LockStatus;
@@ -30,7 +30,7 @@ pub(super) fn check_files(installation: &Installation, options: &Setup) -> Resul
         "the invitation is from another group"
     } else if options.new_group && existing.member != FIRST_MEMBER {
         "it has joined its group, and not created it"
-    } else if options.data != Path::new(files::DEFAULT_DATA) && installation.data != config.data {
+    } else if options.data != Path::new(DEFAULT_DATA) && installation.data != config.data {
         "it has another data directory"
     } else if options.module.is_some() && config.token.module.is_none() {
         "it has the embedded token"
@@ -120,7 +120,7 @@ pub(super) fn update_files(
     let (config, mut changed) = settings::edit(&config, changes)?;
     let (new, has_new_config) = (super::options::check_config(installation, &config)?, !changed.is_empty());
     let secrets =
-        secret_copies::outdated(installation, &options, (&old, &new), &mut earlier, respects_edits)?;
+        settings::outdated_secrets(installation, &options, (&old, &new), &mut earlier, respects_edits)?;
     changed.extend(secrets.iter().map(|(name, _)| name));
     if !changed.is_empty() {
         installation.set_restart_due(true)?;

@@ -1,8 +1,8 @@
 //! Applications, the users of sockets, and their grants.
 
 use super::keys::parse_fingerprint;
-use super::tls_keys::{OwnKey, parse_certificate, parse_request};
-use super::{Planned, Planner, Request, Subject, Verb, quotas};
+use super::tls_keys::{parse_certificate, parse_request};
+use super::{Application, Grants, Planned, Planner, Request, Subject, Verb, quotas, role_in};
 use crate::cli::global::default_partition;
 use crate::command::client::{parse_login, parse_overlap};
 use crate::command::prelude::*;
@@ -13,22 +13,6 @@ use keyraft_core::domain::{
     PartitionChange, Principal, Resource,
 };
 use keyraft_protocol::{ClientRow, EnrollmentPurpose};
-
-pub(super) type Grants = Vec<(Name, ClientRole)>;
-
-/// The table of an application, with its values read.
-pub(super) struct Application<'a> {
-    pub at: &'a KeyPath,
-    pub name: Name,
-    pub table: &'a ClientTable,
-    login: Option<LoginMethod>,
-    keys: Option<KeyDefaults>,
-    pub own_key: Option<OwnKey>,
-    /// In hexadecimal.
-    pub tls_key: Option<String>,
-    /// In seconds.
-    pub overlap: Option<u32>,
-}
 
 impl Planner<'_> {
     pub(super) fn put_clients(&mut self) -> Planned {
@@ -359,10 +343,6 @@ fn check_own_key(client: &Application<'_>, holders: &mut BTreeMap<Fingerprint, N
 /// A client's name in the file.
 pub(in crate::declared) fn short_name(who: &Principal) -> &str {
     who.application_name().unwrap_or(&who.0)
-}
-
-pub(super) fn role_in(grants: &[(Name, ClientRole)], partition: &Name) -> Option<ClientRole> {
-    grants.iter().find(|(name, _)| name == partition).map(|(_, role)| *role)
 }
 
 fn check_socket_user(at: &KeyPath, table: &ClientTable) -> Planned {

@@ -11,13 +11,16 @@ mod settings; // options and host configurations
 mod tests;
 mod tls_keys; // the TLS keys of clients, and who may have them
 
-use super::file::{Declared, Fault, KeyPath};
+use super::file::{ClientTable, Declared, Fault, KeyPath};
 use super::present::Present;
 use crate::command::key::creation::traits::KeyTraits;
 use crate::command::key_ring::RingName;
 use crate::exit::Exit;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{GroupOption, KeyAlgorithm, ManagementChange, Name, NewClient, Options, Role};
+use keyraft_core::domain::{
+    ClientRole, GroupOption, KeyAlgorithm, KeyDefaults, LoginMethod, ManagementChange, Name, NewClient,
+    Options, Role,
+};
 use keyraft_protocol::Enrollment;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -29,6 +32,7 @@ pub(super) use keys::usages;
 use order::Subject;
 pub(super) use order::{Pass, Turn};
 pub(super) use tls_keys::HolderCheck;
+use tls_keys::OwnKey;
 
 type Planned<T = ()> = Result<T, Fault>;
 
@@ -135,6 +139,26 @@ pub(super) enum Request {
         label: Option<String>,
         is_on: bool,
     },
+}
+
+type Grants = Vec<(Name, ClientRole)>;
+
+/// The table of an application, with its values read.
+struct Application<'a> {
+    at: &'a KeyPath,
+    name: Name,
+    table: &'a ClientTable,
+    login: Option<LoginMethod>,
+    keys: Option<KeyDefaults>,
+    own_key: Option<OwnKey>,
+    /// In hexadecimal.
+    tls_key: Option<String>,
+    /// In seconds.
+    overlap: Option<u32>,
+}
+
+fn role_in(grants: &[(Name, ClientRole)], partition: &Name) -> Option<ClientRole> {
+    grants.iter().find(|(name, _)| name == partition).map(|(_, role)| *role)
 }
 
 struct Planner<'a> {

@@ -1,7 +1,6 @@
 //! The TLS keys of clients. A name does not say who has a client's key, so the plan looks at who has listed each one.
 
-use super::clients::{Application, Grants, role_in};
-use super::{Planned, Planner, Request, Verb};
+use super::{Application, Grants, Planned, Planner, Request, Verb, role_in};
 use crate::command::client::enrollment::DEFAULT_DAYS;
 use crate::command::client::files;
 use crate::command::prelude::*;
