@@ -168,7 +168,6 @@ impl From<Fault> for CommandError {
     }
 }
 
-/// The text of a file.
 pub struct Source {
     name: String,
     text: String,
@@ -182,7 +181,6 @@ impl Source {
         Ok(Self { name: name.to_string(), text })
     }
 
-    /// Its tables.
     pub fn parse(&self) -> Result<Declared> {
         toml_file::parse(&self.text).map_err(|TomlError { line, why, hint }| {
             let help = hint.unwrap_or_else(|| "'keyraft export' prints a valid file".into());

@@ -15,7 +15,6 @@ use keyraft_core::domain::{
 use keyraft_protocol::{ClientRow, GroupSettings, PartitionRow, QuotaRow, RecordedUses};
 use std::collections::BTreeSet;
 
-/// The state of a group.
 pub struct Present {
     pub(super) status: GroupStatus,
     pub(super) settings: GroupSettings,
@@ -142,7 +141,6 @@ impl Present {
             .any(|it| self.rules.active.contains_key(it))
     }
 
-    /// True if a client owns objects.
     pub(super) fn owns_objects(&self, who: &Principal) -> bool {
         let own = self.quotas.get(&Some(who.clone())).and_then(|row| row.client.as_ref());
         own.is_some_and(|(_, usage)| usage.objects > 0)

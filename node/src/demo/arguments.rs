@@ -53,13 +53,11 @@ pub(super) struct Settings {
 }
 
 impl Demo {
-    /// Notes which arguments the user has given.
     pub(crate) fn note_given(&mut self, matches: &ArgMatches) {
         let is_given = |id: &String| matches.value_source(id) == Some(ValueSource::CommandLine);
         self.given = matches.ids().map(ToString::to_string).filter(is_given).collect();
     }
 
-    /// True if the group outlives the command.
     pub(super) fn is_lasting(&self) -> bool {
         self.keep || self.start.is_some()
     }

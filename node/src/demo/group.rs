@@ -31,13 +31,11 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 /// The names of the members, and of their directories.
 const NAMES: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
 
-/// One member of the demo.
 pub struct Member {
     /// Its name, which is also that of its directory.
     pub name: String,
     dir: PathBuf,
     child: Option<Child>,
-    /// Its socket.
     pub socket: SocketClient,
 }
 
@@ -53,17 +51,14 @@ impl Member {
         Requests::new(&self.socket, STEP_LIMIT)
     }
 
-    /// Its configuration file.
     pub fn config(&self) -> PathBuf {
         self.dir.join("keyraft.toml")
     }
 
-    /// Its directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Its log file.
     pub fn log(&self) -> PathBuf {
         self.dir.join("log")
     }
@@ -177,7 +172,6 @@ impl Group {
         })
     }
 
-    /// The file with the user PIN.
     pub fn pin_file(&self) -> PathBuf {
         self.dir.join("pin")
     }
@@ -187,7 +181,6 @@ impl Group {
         self.dir.join("recovery")
     }
 
-    /// The working directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -316,7 +309,6 @@ fn failed_command(command: &str, member: &str, output: &Output) -> CommandError 
     CommandError::new(exit.unwrap_or(Exit::Unexpected), what, field("help"))
 }
 
-/// The number of log lines per member.
 const LOG_LINES_MAX: usize = 8;
 
 impl Drop for Group {
@@ -402,10 +394,8 @@ pub fn softhsm_conf(home: &Path) -> Result<PathBuf> {
     Ok(conf)
 }
 
-/// The type of the members' tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenKind {
-    /// The embedded token.
     Embedded,
     /// SoftHSM or another library, with a separate SOFTHSM2_CONF for each member.
     Library(PathBuf),

@@ -28,7 +28,6 @@ pub(super) struct DemoKey {
 }
 
 impl DemoKey {
-    /// The ids of its objects.
     pub(super) fn ids(&self) -> Vec<ObjectId> {
         self.rows.iter().map(|row| row.object).collect()
     }

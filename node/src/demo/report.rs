@@ -8,7 +8,6 @@ use std::fmt::Display;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-/// The output so far.
 pub struct DemoReport {
     started: Instant,
     /// Where the steps are printed, if anywhere.
@@ -19,15 +18,12 @@ pub struct DemoReport {
     pub verified: usize,
 }
 
-/// A standard stream.
 pub enum Stream {
-    /// Standard output.
     Output,
     /// Standard error, which leaves standard output to the JSON.
     Error,
 }
 
-/// Formats a duration.
 pub fn format_time(time: Duration) -> String {
     if time < Duration::from_secs(1) {
         format!("{} ms", time.as_millis())
@@ -37,18 +33,15 @@ pub fn format_time(time: Duration) -> String {
 }
 
 impl DemoReport {
-    /// Starts the output.
     pub fn new(stream: Option<Stream>) -> Self {
         Self { started: Clock.now(), stream, checks: Vec::new(), summary_lines: Vec::new(), verified: 0 }
     }
 
-    /// Prints a step with the time.
     pub fn print_step(&self, line: impl Display) {
         let since = Clock.now().saturating_duration_since(self.started).as_secs_f64();
         self.print_line(&format!("{since:7.2} s  {line}"));
     }
 
-    /// Prints a line without the time.
     pub fn print_line(&self, line: &str) {
         let line = keyraft_core::escape::lines(line);
         // If the reader has closed its end (`| head`), the demo must still end its processes.
@@ -71,7 +64,6 @@ impl DemoReport {
         Err(CommandError::new(Exit::CheckFailed, format!("a check failed: {description}"), remedy))
     }
 
-    /// Adds a line to the summary.
     pub fn add_summary_line(&mut self, name: impl Display, value: impl Display) {
         self.summary_lines.push((name.to_string(), value.to_string()));
     }

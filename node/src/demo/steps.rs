@@ -59,7 +59,6 @@ pub(super) async fn run_steps(
     Ok(())
 }
 
-/// The index of another member.
 fn other_index(index: usize) -> usize {
     usize::from(index == 0)
 }
@@ -162,7 +161,6 @@ fn text(value: &serde_json::Value, key: &str) -> String {
     value[key].as_str().unwrap_or_default().to_string()
 }
 
-/// The key types that all members support.
 async fn supported_key_types(
     group: &Group,
     report: &DemoReport,

@@ -27,7 +27,6 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, symlink};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
-/// The user of the member's process.
 pub(super) const MEMBER_USER: &str = "keyraft";
 /// The Unix group whose users may use the keys.
 pub(super) const APPLICATIONS_GROUP: &str = "keyraft-pkcs11";
@@ -74,7 +73,6 @@ struct Accounts {
 
 /// The place of a member on this machine. Only one process can have it open.
 pub(super) struct Installation {
-    /// The configuration file.
     pub config: PathBuf,
     /// The data directory of a new member.
     pub data: PathBuf,
@@ -258,7 +256,6 @@ impl Installation {
         self.write_file(OPTIONS, &options.to_string(), Access::PRIVATE)
     }
 
-    /// Replaces the configuration.
     pub fn write_config(&self, text: &str) -> Result<()> {
         let token = Config::parse(&self.config, text)?.token;
         let may_hold_secret = token.settings.initialize_args.is_some() || !token.environment.is_empty();

@@ -66,7 +66,6 @@ async fn record_machine(client: Requests<'_>, name: &Name, member: MemberId) -> 
     }
 }
 
-/// What the steps depend on.
 pub(super) struct Steps<'a> {
     pub installation: &'a Installation,
     pub config: &'a Config,

@@ -19,13 +19,9 @@ const PREFIX: &str = "krs1.";
 
 /// What `setup --join` reads. The output of a plain `keyraft invite` has only the invitation.
 pub struct SetupInvitation {
-    /// The invitation.
     pub invitation: Invitation,
-    /// The name of the cloning domain.
     pub domain: Option<String>,
-    /// Its secret.
     pub domain_secret: Option<Zeroizing<String>>,
-    /// The group's user PIN.
     pub user_pin: Option<Zeroizing<String>>,
 }
 

@@ -63,7 +63,6 @@ impl Mode {
         matches!(self, Self::Peers | Self::Rejoin)
     }
 
-    /// Its option.
     pub fn flag(self) -> &'static str {
         match self {
             Self::NewGroup => "--new-group",
@@ -91,7 +90,6 @@ pub(super) struct Plan {
     pub group: Group,
 }
 
-/// The group of the new member.
 pub(super) enum Group {
     New { label: String, so_pin: Zeroizing<String>, recovery_key: Option<RecoveryKey>, lock: InitLock },
     Existing(Invitation),
@@ -113,7 +111,6 @@ pub(super) enum Destination {
 }
 
 impl Plan {
-    /// Its mode.
     pub fn mode(&self) -> Mode {
         match self.group {
             Group::New { .. } if self.join_secret.is_some() => Mode::Peers,
@@ -135,7 +132,6 @@ pub(super) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().split('.').next().unwrap_or_default().to_string()
 }
 
-/// A new PIN.
 pub(super) fn random_pin() -> Result<Zeroizing<String>> {
     random_hex(PIN_BYTES)
 }

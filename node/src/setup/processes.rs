@@ -121,7 +121,6 @@ pub(super) fn enable_backups(installation: &Installation, group: &GroupStatus) -
     Err(CommandError::new(Exit::Unexpected, what, "correct it, then run 'keyraft setup' again"))
 }
 
-/// A member that setup has started.
 pub(super) enum StartedMember {
     /// It runs as a service from now on.
     Unit,

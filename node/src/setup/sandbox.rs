@@ -193,9 +193,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<String> {
 enum Permission {
     /// Writing to a file, or below a directory.
     Write(String),
-    /// Using a device.
     Device(String),
-    /// Belonging to a Unix group.
     Group(&'static str),
     /// Reading home directories.
     Home,

@@ -29,7 +29,6 @@ enum Target {
     Supervisor(Pid),
 }
 
-/// Handles the signals from now on.
 pub(super) fn start_handler(json: bool) -> Result<()> {
     let start = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;

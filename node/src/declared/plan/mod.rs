@@ -39,7 +39,6 @@ type Planned<T = ()> = Result<T, Fault>;
 /// What a plan depends on beside the file and the group.
 #[derive(Default)]
 pub struct Context {
-    /// True with `--prune`.
     pub prune: bool,
     /// True if a lower `audit_keep_mib` may delete records.
     pub may_shorten_audit_log: bool,

@@ -122,7 +122,6 @@ impl Step {
 /// What can be done about a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::declared) enum Turn {
-    /// It can be executed.
     Now,
     /// It cannot succeed yet, but sending it opens its request for approval.
     RequestOnly,
