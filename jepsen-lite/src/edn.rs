@@ -1,6 +1,9 @@
 //! The values in histories, and a parser for the part of EDN (<https://github.com/edn-format/edn>) that
 //! histories use: nil, booleans, integers, strings, keywords, vectors, lists, sets and maps. Tags are
 //! ignored. Fractions, characters and symbols are refused.
+//!
+//! Histories are stored in EDN because Jepsen's tools read it. They need errors with line numbers, and limits on depth and
+//! length. The existing crates for EDN are either unmaintained, or bring a value type with more features than that.
 
 use crate::limits;
 use std::fmt;

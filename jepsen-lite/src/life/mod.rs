@@ -1,5 +1,19 @@
-//! The test of a group's whole life: long sequences of all operations, compared with a model after every step. The
-//! steps are commands of the program `keyraft`, and events of machines. A [`Site`] executes them.
+//! The test of a group's whole life: long sequences of all operations, compared with a model after every step.
+//!
+//! A step is a command of the program `keyraft`, or an event of a machine, such as a kill or a return to a snapshot. A
+//! [`Site`] executes it, in the simulation or with real processes. The test knows only what an operator would: it reads
+//! `keyraft status`, and repairs the group by the steps of the manual. So a wrong verdict or a wrong advice fails a life, just
+//! as a lost key does.
+//!
+//! Steps never overlap, so the model needs no search for an order. It is a set of states nevertheless. A command without a
+//! decided outcome may take effect at once, later or never, and after a rollback of disks the group may continue from any
+//! earlier state. What the members then show narrows the set again, and a life fails if no state is left.
+//!
+//! A life is also a script. A failing one is reduced until no step can be left out, and the rest is a regression test as it
+//! is.
+//!
+//! A new feature is one row in `operations.rs`. [`coverage`] fails for a command or a request that no step uses, unless it
+//! lists the reason.
 
 mod approvals; // rules, and commands that wait for them
 mod backups; // backups, restores and new cluster epochs

@@ -1,5 +1,40 @@
-//! Simulated runs of complete members: one process per seed, a single thread, virtual time, and random
-//! numbers that depend on the seed, so that the same seed gives exactly the same history.
+//! Simulated runs of complete members, in virtual time. The same seed gives exactly the same history, byte for byte.
+//!
+//! # What is needed
+//!
+//! The members are the shipped code. The simulation has to kill one at any point with all of its tasks, and to pause one so
+//! that it notices only afterwards. Each machine needs its own clock, and a single seed must determine everything.
+//!
+//! # How it works
+//!
+//! - **Each member process has its own tokio runtime** with a paused clock, which advances by one millisecond at a time
+//!   (`host.rs`). Dropping the runtime is equivalent to `kill -9`. Within a tick, the timers of a process fire in their exact
+//!   order. Messages between machines take at least one tick.
+//! - **The program defines the C functions `getrandom` and `clock_gettime`,** which replace those of libc ([`entropy`]). So the
+//!   hash maps of std, the generators of tokio and openraft, and all nonces depend on the seed, and all clocks have the same
+//!   start. The engine needs nothing more than a flag that says that it is simulated. Until a simulation starts, the two
+//!   functions pass their calls to the kernel.
+//! - **One process simulates one seed,** on a thread that has not used random numbers before. So no static variable contains
+//!   data of an earlier simulation.
+//!
+//! # Why not an existing simulator
+//!
+//! - turmoil 0.7.2 runs unchanged members, and the main loop here is modelled on it. But it advances every running host, so
+//!   pausing a host would need a fork of turmoil. It would also replace only `host.rs`: its TCP, UDP and DNS are below the
+//!   level that is simulated here.
+//! - openraft-rt-sim needs the engine's tasks and timers ported from tokio, and is slower. A paused host later runs through
+//!   the missed time, instead of seeing its clock jump. openraft's types name the runtime, so the simulated program would be
+//!   a different build from the shipped one.
+//!
+//! With either of them, hash maps and nonces would still not depend on the seed.
+//!
+//! # What it costs
+//!
+//! - Disks and tokens are models, and TLS, frames and reconnecting are left out.
+//! - C libraries that ask the kernel directly are not affected by the two functions. aws-lc creates TLS keys and the
+//!   signatures of certificates in this way, but no history depends on them.
+//! - Nothing between members takes less than a millisecond. If two members act in the same millisecond, the seed determines
+//!   their order.
 
 mod access; // how applications reach the group
 mod addresses; // virtual addresses
