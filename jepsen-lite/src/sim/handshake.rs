@@ -1,21 +1,11 @@
 //! What the listener of a simulated member checks before a request reaches its handler.
 
-use super::network::Route;
-use keyraft_core::domain::Generation;
+use super::network::{Route, TokenProof};
 use keyraft_engine::envelope::EnvelopeKeys;
 use keyraft_engine::transport::pki::CertSubject;
 use keyraft_engine::transport::{Caller, ConnectionId, Handler, LinkError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// One side of the proof that two members have an envelope key in common.
-#[derive(Clone, Debug)]
-pub struct TokenProof {
-    /// The keys of this side.
-    pub keys: Arc<EnvelopeKeys>,
-    /// The oldest generation that it accepts from the other side.
-    pub oldest: Generation,
-}
 
 impl TokenProof {
     fn accepts(&self, other: &Self) -> bool {

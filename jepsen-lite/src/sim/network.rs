@@ -2,15 +2,14 @@
 //! lost, its sender is not informed, but waits for its deadline or until the connection is given up, like
 //! with a real network.
 
-use super::handshake::TokenProof;
 use super::leaks::PlaintextSearch;
 use super::shared::{MachineIndex, OUTSIDE, lock};
 use crate::rng::Rng;
 use keyraft_client::health::DEAD_AFTER;
 use keyraft_core::codec::decode;
-use keyraft_core::domain::MemberId;
-use keyraft_core::domain::Release;
+use keyraft_core::domain::{Generation, MemberId, Release};
 use keyraft_core::limits::{FRAME_MAX_BYTES, SILENCE_MAX, UNACKNOWLEDGED_MAX};
+use keyraft_engine::envelope::EnvelopeKeys;
 use keyraft_engine::transport::pki::MemberSubject;
 use keyraft_engine::transport::{Caller, ConnectionId, LinkError};
 use keyraft_protocol::{InDoubt, MemberRequest, Request, Response};
@@ -44,6 +43,15 @@ pub struct Incoming {
     pub route: Route,
     /// The encoded request.
     pub request: Vec<u8>,
+}
+
+/// One side of the proof that two members have an envelope key in common.
+#[derive(Clone, Debug)]
+pub struct TokenProof {
+    /// The keys of this side.
+    pub keys: Arc<EnvelopeKeys>,
+    /// The oldest generation that it accepts from the other side.
+    pub oldest: Generation,
 }
 
 /// The sender and the receiver of a request.

@@ -1,8 +1,8 @@
 //! Replaces the TLS connections and listeners of a simulated member: its connections to other members, those
 //! of a joining member, and the task that accepts requests.
 
-use super::handshake::{Listener, TokenProof};
-use super::network::{Incoming, Network, PeerAbsences, Route};
+use super::handshake::Listener;
+use super::network::{Incoming, Network, PeerAbsences, Route, TokenProof};
 use super::shared::{MachineIndex, lock};
 use futures::FutureExt;
 use futures::future::BoxFuture;
