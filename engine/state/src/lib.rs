@@ -22,6 +22,7 @@ mod smk; // generations of the SMK, and locked groups
 pub mod store; // what Raft needs of a store
 #[cfg(test)]
 mod tests; // scripts and properties
+mod values; // puts, deletes and revisions
 
 pub use access::Access;
 pub use access::applications::Applications;
@@ -44,7 +45,6 @@ pub use objects::deleted::KeptMarks;
 pub use objects::erasure::Erasure;
 pub use objects::kept::KeptObject;
 pub use objects::quotas::{QuotaExceeded, Quotas};
-pub use objects::values::{DataChange, DataObject, ValueAction, ValueWrite};
 pub use partitions::grants::Grants;
 pub use partitions::partition_rejection::PartitionRejection;
 pub use partitions::{Partition, Placement};
@@ -53,6 +53,7 @@ pub use smk::lock_change::{AnswerId, Ceremony, LockChange, LockRejection, Tagged
 pub use smk::recovery_keys::{RecoveryChange, RecoveryInstallation};
 pub use smk::rotation::Rotation;
 pub use smk::rotation_change::{ClonedFor, Installation, MemberCopy, RotationChange, Smk};
+pub use values::{DataChange, DataObject, ValueAction, ValueWrite};
 
 pub use keyraft_core::{
     bounded_read, clock, codec, domain, events, free_space, group_size, limits, mutant, simulation,
@@ -199,7 +200,7 @@ pub struct State {
     fence: Option<Fence>,
     finality: Arc<members::finality::Finality>,
     vacancies: Arc<Places>,
-    former_members: Arc<members::restore::FormerMembers>,
+    former_members: Arc<members::epoch::FormerMembers>,
     is_marked_formed: bool,
     recovery: smk::recovery_keys::RecoveryChanges,
 
@@ -219,7 +220,7 @@ pub struct State {
     erasure: Erasure,
     key_uses: std::sync::Arc<smk::key_uses::KeyUses>,
     backups: objects::backups::Backups,
-    values: objects::values::Values,
+    values: values::Values,
 
     access: Access,
     operator_limits: access::operators::OperatorLimits,

@@ -2,11 +2,11 @@
 
 pub(crate) mod addresses; // virtual addresses
 pub(crate) mod carry_over; // a state from another format
+pub(crate) mod epoch; // the first state of a new cluster epoch
 pub(crate) mod epoch_ids; // where the ids of a new epoch begin
 pub(crate) mod fencing; // members without a quorum
 pub(crate) mod finality; // which revocations every member has applied
 pub(crate) mod places; // the places of removed members
-pub(crate) mod restore; // what a restore does beyond a forced quorum
 pub(crate) mod weights; // the weights of members
 
 use crate::apply::{Applied, malformed, truncate_reason};

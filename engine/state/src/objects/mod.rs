@@ -7,7 +7,6 @@ pub(crate) mod fips; // keys that members in FIPS mode may not hold
 pub(crate) mod kept; // the bounds of the deleted objects that are kept
 pub(crate) mod quotas; // the quotas of clients
 pub(crate) mod tombstones; // the destroyed objects that KMIP clients can ask about
-pub(crate) mod values; // puts, deletes and revisions
 
 use crate::apply::{Applied, malformed, truncate_refusal};
 use crate::command::FIRST_VERSION;
@@ -257,7 +256,7 @@ impl State {
     }
 
     /// Finalizes one request if the result is valid now. Returns the changed objects.
-    fn finalize_one(
+    pub(crate) fn finalize_one(
         &mut self,
         index: LogIndex,
         id: RequestId,
@@ -332,7 +331,7 @@ impl State {
         }
     }
 
-    fn remove_objects(&mut self, ids: &[ObjectId]) {
+    pub(crate) fn remove_objects(&mut self, ids: &[ObjectId]) {
         for id in ids {
             self.uncount_for_backup(*id);
             self.objects.remove(id);

@@ -6,9 +6,9 @@ use crate::access::clients::Clients;
 use crate::access::partition_pins::PartitionPins;
 use crate::history::History;
 use crate::objects::tombstones::Tombstones;
-use crate::objects::values::Values;
 use crate::partitions::Partitions;
 use crate::smk::recovery_keys::RecoveryChanges;
+use crate::values::Values;
 use crate::{Access, Erasure, State, shared};
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::codec::numbered::Numbered;
@@ -25,7 +25,7 @@ struct NewerParts {
     admissions: crate::access::admissions::Admissions,
     suspension: std::sync::Arc<crate::access::suspension::Suspension>,
     suspended_operators: std::sync::Arc<std::collections::BTreeSet<keyraft_core::domain::Name>>,
-    former_members: std::sync::Arc<crate::members::restore::FormerMembers>,
+    former_members: std::sync::Arc<crate::members::epoch::FormerMembers>,
     approvals: std::sync::Arc<crate::approvals::Approvals>,
     operator_limits: crate::access::operators::OperatorLimits,
     recorded_uses: crate::partitions::recorded_uses::RecordedUses,

@@ -3,9 +3,9 @@
 use crate::history::tests::commit;
 use crate::members::places::tests as places;
 use crate::objects::deleted::tests::is_restored_beside_its_origin;
-use crate::objects::values::Values;
 use crate::partitions::tests::{self as partitions, name};
 use crate::tests::fixtures::*;
+use crate::values::Values;
 use crate::*;
 use keyraft_core::codec::{decode, encode};
 use keyraft_core::domain::*;

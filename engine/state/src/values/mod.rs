@@ -87,7 +87,7 @@ pub(crate) struct Values {
     #[serde(deserialize_with = "shared::map")]
     marks: OrdMap<PartitionId, Marks>,
     /// The last entry that has written a data object of any partition.
-    pub(super) last_write: LogIndex,
+    pub(crate) last_write: LogIndex,
 }
 
 /// The last entries that may have taken a name from a partition.
