@@ -173,7 +173,7 @@ impl PartitionAccess {
     /// that reason. Leaving the change out would break the promise that a watch misses nothing.
     pub fn withhold_earlier_changes(&self, state: &State, who: &Principal, answer: &mut ValueAnswer) {
         if let (Some(after), ValueAnswer::Changes(page)) = (self.watches_after, &*answer) {
-            let since = state.revision_at(state.access_since(who, self.partition));
+            let since = state.revisions().at(state.access_since(who, self.partition));
             if page.changes.iter().any(|change| change.revision <= since) {
                 *answer = ValueAnswer::TooOld(after);
             }

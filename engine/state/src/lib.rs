@@ -53,7 +53,7 @@ pub use smk::lock_change::{AnswerId, Ceremony, LockChange, LockRejection, Tagged
 pub use smk::recovery_keys::{RecoveryChange, RecoveryInstallation};
 pub use smk::rotation::Rotation;
 pub use smk::rotation_change::{ClonedFor, Installation, MemberCopy, RotationChange, Smk};
-pub use values::{DataChange, DataObject, ValueAction, ValueWrite};
+pub use values::{DataChange, DataObject, Revisions, ValueAction, ValueWrite};
 
 pub use keyraft_core::{
     bounded_read, clock, codec, domain, events, free_space, group_size, limits, mutant, simulation,
@@ -220,7 +220,7 @@ pub struct State {
     erasure: Erasure,
     key_uses: std::sync::Arc<smk::key_uses::KeyUses>,
     backups: objects::backups::Backups,
-    values: values::Values,
+    revisions: Revisions,
 
     access: Access,
     operator_limits: access::operators::OperatorLimits,

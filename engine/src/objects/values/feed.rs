@@ -155,7 +155,7 @@ impl Values {
     fn build_view(&self, state: &State) -> Result<View, NewGeneration> {
         let mut view = View::default();
         for (partition, _) in state.partitions() {
-            view.history.begin_after(partition, state.last_change_besides_puts(partition));
+            view.history.begin_after(partition, state.revisions().last_change_besides_puts(partition));
         }
         let data = state.objects().filter(|(_, row)| !row.class.is_resident());
         for object in data.filter_map(|(id, _)| state.data_object(id)) {

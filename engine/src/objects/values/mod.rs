@@ -100,7 +100,7 @@ impl Values {
         };
         self.read_view(partition, |view, live| {
             let value = view.index.holders(partition, name).first()?;
-            condition.holds_for(Some(live.state.revision_at(value.object.index))).then(|| value.id())
+            condition.holds_for(Some(live.state.revisions().at(value.object.index))).then(|| value.id())
         })
         .await
     }

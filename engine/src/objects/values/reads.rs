@@ -16,7 +16,7 @@ fn data_of(record: &AttributeRecord) -> SecretBytes {
 }
 
 pub(super) fn value_of(state: &State, holder: &Holder, record: &AttributeRecord) -> Value {
-    Value { revision: state.revision_at(holder.object.index), object: holder.id(), data: data_of(record) }
+    Value { revision: state.revisions().at(holder.object.index), object: holder.id(), data: data_of(record) }
 }
 
 impl Values {
@@ -63,8 +63,8 @@ impl Values {
             })
             .await?;
         let state = &live.state;
-        let revision = after.map_or(state.revision_at(state.applied()), |at| at.revision);
-        match state.index_of(revision) {
+        let revision = after.map_or(state.revisions().at(state.applied()), |at| at.revision);
+        match state.revisions().index_of(revision) {
             Some(index) if index <= state.applied() => {}
             // A watch from the listing's revision would miss what this page lacks.
             Some(_) if consistency == Consistency::Local => {
@@ -78,7 +78,7 @@ impl Values {
             rows.into_iter().skip(mutant::is_on(Mutant::OmitListedValue).into()).map(|(name, holder)| {
                 let data =
                     with_data.then(|| self.record_of(state, &holder)).transpose()?.as_ref().map(data_of);
-                let revision = state.revision_at(holder.object.index);
+                let revision = state.revisions().at(holder.object.index);
                 Ok(ListedValue { name, revision, object: holder.id(), bytes: holder.bytes, data })
             });
         Ok(ValueAnswer::Page(ValuePage { values: values.collect::<ApiResult<_>>()?, revision, next }))

@@ -27,7 +27,7 @@ fn events_after(
     let name = if mutant::is_on(Mutant::RepeatWatchedChange) { Some("") } else { name };
     let Some(events) = view.history.after(partition, index, name) else {
         // Without the history, the state can still show that only other names were written.
-        let is_unchanged = !follows(state.last_change_besides_puts(partition), None, index, name)
+        let is_unchanged = !follows(state.revisions().last_change_besides_puts(partition), None, index, name)
             && (view.index.values(partition, prefix, None))
                 .all(|(other, holder)| !follows(holder.object.index, Some(other), index, name));
         return is_unchanged.then(Default::default);
@@ -86,7 +86,7 @@ impl Values {
                 let state = &live.state;
                 let found = after.map_or(Ok(Default::default()), |Position { revision, name }| {
                     // No group has revision 0, and it precedes those of all.
-                    match state.index_of(*revision).or((revision.0 == 0).then_some(LogIndex(0))) {
+                    match state.revisions().index_of(*revision).or((revision.0 == 0).then_some(LogIndex(0))) {
                         Some(index) if index <= state.applied() => {
                             let events =
                                 events_after((view, state), partition, prefix, (index, name.as_deref()));
@@ -108,20 +108,20 @@ impl Values {
             let value = match value.as_ref().and_then(|holder| Some((holder, holder.sealed.as_ref()?))) {
                 Some((_, sealed)) if !self.can_open(sealed.content.generation) => {
                     return Ok(ValueAnswer::TooOld(
-                        after.map_or(state.revision_at(*index), |at| at.revision),
+                        after.map_or(state.revisions().at(*index), |at| at.revision),
                     ));
                 }
                 Some((holder, sealed)) => Some(value_of(state, holder, &self.open_value(sealed)?)),
                 None => None,
             };
-            let (revision, ends_revision) = (state.revision_at(*index), next_index != Some(*index));
+            let (revision, ends_revision) = (state.revisions().at(*index), next_index != Some(*index));
             changes.push(ValueChange { name: name.to_string(), revision, value, ends_revision });
         }
         let last = changes.last().filter(|_| following.is_some()).map(ValueChange::position);
         if changes.len() > 1 && mutant::is_on(Mutant::SkipWatchedChange) {
             changes.remove(0);
         }
-        let next = last.unwrap_or_else(|| state.revision_at(state.applied()).into());
+        let next = last.unwrap_or_else(|| state.revisions().at(state.applied()).into());
         Ok(ValueAnswer::Changes(ChangePage { changes, next }))
     }
 

@@ -75,7 +75,7 @@ impl Values {
                 Command::of_objects(write.request, write.permit.author(), ObjectChange::Value(decided));
             if let Some(object) = early {
                 drop(self.cx.propose(command).now_or_never());
-                let applied = self.cx.state.read(|state| state.revision_at(state.applied()));
+                let applied = self.cx.state.read(|state| state.revisions().at(state.applied()));
                 return Ok(ValueOutcome::Changed { revision: Revision(applied.0 + 1), object });
             }
             match self.cx.propose(command).await? {
@@ -111,7 +111,7 @@ impl Values {
         if state.generation() < Some(generation) {
             return Err(rejection_failure(&Rejection::StaleGeneration(generation)));
         }
-        let current = holders.first().map(|holder| state.revision_at(holder.object.index));
+        let current = holders.first().map(|holder| state.revisions().at(holder.object.index));
         let defect =
             if write.data.is_some() { Mutant::IgnorePutCondition } else { Mutant::IgnoreDeleteCondition };
         let action = match (write.data, &holders[..]) {

@@ -12,7 +12,7 @@ impl State {
     /// Skips a random number of object ids and partition ids, and restarts the revisions. The ids still grow, which the
     /// count of the keys that a backup lacks relies on.
     pub fn skip_random_ids(&mut self, now: UnixMillis, for_objects: u64, for_partitions: u32) {
-        self.restart_revisions(now, for_objects);
+        self.revisions.restart(self.applied, now, for_objects);
         if mutant::is_on(Mutant::TrustObjectIds) {
             return;
         }

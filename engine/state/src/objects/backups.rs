@@ -33,7 +33,7 @@ impl State {
 
     /// True if a value or another data object was written after the last backup.
     pub fn has_values_newer_than_backup(&self) -> bool {
-        self.values.last_write > self.backups.last.as_ref().map_or(LogIndex(0), |last| last.index)
+        self.revisions.last_write > self.backups.last.as_ref().map_or(LogIndex(0), |last| last.index)
     }
 
     /// The KMIP clients that a group restored from the last backup would refuse. Empty without a backup.

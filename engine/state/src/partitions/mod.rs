@@ -384,7 +384,7 @@ impl State {
         self.set_approval_rule(RuleScope::Partition(name), None)?;
         self.partitions.all.remove(&id);
         self.pins.forget_partition(id);
-        self.values.forget_partition(id);
+        self.revisions.forget_partition(id);
         self.tombstones.forget_partition(id);
         self.partitions.grants.forget_partition(id);
         Ok(())

@@ -8,8 +8,7 @@ use crate::history::History;
 use crate::objects::tombstones::Tombstones;
 use crate::partitions::Partitions;
 use crate::smk::recovery_keys::RecoveryChanges;
-use crate::values::Values;
-use crate::{Access, Erasure, State, shared};
+use crate::{Access, Erasure, Revisions, State, shared};
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::codec::numbered::Numbered;
 use keyraft_core::domain::{Feature, FeatureLevel, MemberId, ObjectId, PartitionId};
@@ -34,7 +33,7 @@ struct NewerParts {
     tombstones: Tombstones,
     retirements: crate::retirements::Retirements,
     origins: crate::access::origins::Origins,
-    values: Values,
+    revisions: Revisions,
     recovery: RecoveryChanges,
     is_marked_formed: bool,
     finality: std::sync::Arc<crate::members::finality::Finality>,
@@ -42,7 +41,7 @@ struct NewerParts {
 }
 
 keyraft_core::numbered_fields!(stored NewerParts {} optional {
-    1 => history, 2 => erasure, 3 => values, 4 => is_marked_formed, 5 => approvals,
+    1 => history, 2 => erasure, 3 => revisions, 4 => is_marked_formed, 5 => approvals,
     6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits,
     10 => finality, 11 => deleted, 12 => retirements, 13 => suspension, 14 => former_members,
     15 => admissions, 16 => key_uses, 17 => suspended_operators, 18 => origins
@@ -64,7 +63,7 @@ impl NewerParts {
             tombstones: state.tombstones.clone(),
             retirements: state.retirements.clone(),
             origins: state.origins.clone(),
-            values: state.values.clone(),
+            revisions: state.revisions.clone(),
             recovery: state.recovery.clone(),
             is_marked_formed: state.is_marked_formed,
             finality: state.finality.clone(),
@@ -88,7 +87,7 @@ impl NewerParts {
             tombstones: state.tombstones,
             retirements: state.retirements,
             origins: state.origins,
-            values: state.values,
+            revisions: state.revisions,
             recovery: state.recovery,
             is_marked_formed: state.is_marked_formed,
             finality: state.finality,
@@ -123,7 +122,7 @@ macro_rules! released_parts {
 
 released_parts! {
     State {
-        level: _, history: _, erasure: _, values: _, is_marked_formed: _, recovery: _, recorded_uses: _,
+        level: _, history: _, erasure: _, revisions: _, is_marked_formed: _, recovery: _, recorded_uses: _,
         suspension: _, suspended_operators: _, former_members: _, admissions: _,
         applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
         reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,

@@ -5,7 +5,6 @@ use crate::members::places::tests as places;
 use crate::objects::deleted::tests::is_restored_beside_its_origin;
 use crate::partitions::tests::{self as partitions, name};
 use crate::tests::fixtures::*;
-use crate::values::Values;
 use crate::*;
 use keyraft_core::codec::{decode, encode};
 use keyraft_core::domain::*;
@@ -133,10 +132,10 @@ fn equal_origin_prevents_a_restore_only_below_level_8() {
 fn data_object_of_level_7_gets_its_revision_with_the_upgrade() {
     let state = &mut group_at(FeatureLevel(7));
     create(state, ObjectClass::Data);
-    assert_eq!(state.values, Values::default());
+    assert_eq!(state.revisions, Revisions::default());
     upgrade(state);
     let created = state.data_object(ObjectId(1)).expect("exists").index;
-    assert_eq!(state.index_of(state.revision_at(created)), Some(state.applied()));
+    assert_eq!(state.revisions().index_of(state.revisions().at(created)), Some(state.applied()));
 }
 
 #[test]

@@ -1,28 +1,37 @@
-//! Values: their revisions, and the entries that store or delete one without a finalization.
+//! Values: data objects that are stored, read and watched by their names.
 //!
-//! Labels are encrypted, so only the primary knows which object has a name. Its entry names the state in which it has
-//! looked that up, and is rejected if the answer may have changed since.
+//! A value is an ordinary data object, so partitions, quotas, protection, rotations and backups need nothing new for it.
+//! No token imports a data object, so a put or a delete takes one entry, and has no finalization.
+//!
+//! Labels are encrypted, so the state does not know which object has a name. The primary looks that up in its index, and
+//! decides about the caller's condition. Its entry names the state in which it has done so, the *basis*, and a keyed hash
+//! of the name, the *bucket*. The entry is rejected if the answer may have changed since: if another put or delete has
+//! written the same bucket, or another command, such as one of the module, has changed a data object of the partition.
+//!
+//! Each member derives its index of names from the [`DataChange`]s that `apply` returns.
+
+mod revisions; // revisions, and the last writes of names
+#[cfg(test)]
+mod tests;
+
+pub use revisions::Revisions;
 
 use crate::apply::{Applied, malformed};
 use crate::command::FIRST_VERSION;
 use crate::released::Rule;
 use crate::{
     Author, Command, CommandResult, DeletionKind, Effects, FinalizationResult, NewObject, ObjectChange,
-    Phase, Rejection, RequestContext, RequestState, State, shared,
+    Phase, Rejection, RequestContext, RequestState, State,
 };
-use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     ClusterEpoch, ContentKey, Feature, Generation, LogIndex, ManagementChange, ObjectClass, ObjectId,
-    PartitionChange, PartitionId, Revision, ValueOutcome,
+    PartitionChange, PartitionId, ValueOutcome,
 };
-use keyraft_core::limits::{
-    FIRST_REVISIONS, FORCED_GAP, REVISION_GAP_MAX, REVISION_TIME_MAX, VALUE_BUCKETS, WIDE_GAP_MAX,
-};
+use keyraft_core::limits::VALUE_BUCKETS;
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 /// A put or a delete, as the primary has decided it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,43 +83,6 @@ pub enum DataChange {
     Purged(ObjectId),
 }
 
-/// What the state knows about values besides their objects. It is empty until the group has the feature.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Values {
-    /// The entry at which revisions begin. Older objects count as written by it.
-    first: LogIndex,
-    /// A revision is a log index plus this. It differs between groups, and between two restores of one backup.
-    offset: u64,
-    /// The last put or delete in each bucket.
-    #[serde(deserialize_with = "shared::map")]
-    written: OrdMap<u16, LogIndex>,
-    #[serde(deserialize_with = "shared::map")]
-    marks: OrdMap<PartitionId, Marks>,
-    /// The last entry that has written a data object of any partition.
-    pub(crate) last_write: LogIndex,
-}
-
-/// The last entries that may have taken a name from a partition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Marks {
-    /// A [`ValueWrite`] has deleted objects.
-    deleted: LogIndex,
-    /// Another command has changed a data object, which may also have added a name.
-    other: LogIndex,
-    /// The same for a protected object.
-    protected: LogIndex,
-}
-
-impl Values {
-    pub(crate) fn forget_partition(&mut self, partition: PartitionId) {
-        self.marks.remove(&partition);
-    }
-
-    fn marks_of(&self, partition: PartitionId) -> Marks {
-        self.marks.get(&partition).copied().unwrap_or_default()
-    }
-}
-
 /// The objects that a command may change, as they were before it.
 pub(crate) struct DataBefore {
     /// Each with whether it was a kept data object.
@@ -119,20 +91,8 @@ pub(crate) struct DataBefore {
 }
 
 impl State {
-    /// The revision of an entry.
-    pub fn revision_at(&self, index: LogIndex) -> Revision {
-        Revision(index.max(self.values.first).0 + self.values.offset)
-    }
-
-    /// The entry of a revision, which may lie ahead. None if it is older than the first revision.
-    pub fn index_of(&self, revision: Revision) -> Option<LogIndex> {
-        revision.0.checked_sub(self.values.offset).map(LogIndex).filter(|index| *index >= self.values.first)
-    }
-
-    /// The last entry that has changed a data object of a partition otherwise than by a put.
-    pub fn last_change_besides_puts(&self, partition: PartitionId) -> LogIndex {
-        let Marks { deleted, other, .. } = self.values.marks_of(partition);
-        deleted.max(other)
+    pub fn revisions(&self) -> &Revisions {
+        &self.revisions
     }
 
     /// An object, if it is a finalized data object.
@@ -148,42 +108,24 @@ impl State {
         })
     }
 
-    /// Gives all values the time in microseconds as their revision. No log grows by a million entries a second, so that is
-    /// above the revisions of every earlier history, also of those that this state knows nothing about. If the clock is
-    /// behind, the revisions still grow from this state's, and chance keeps two restores apart.
-    pub(crate) fn restart_revisions(&mut self, now: UnixMillis, random: u64) {
-        let (skipped, time) =
-            (self.revision_at(self.applied).0, now.0.saturating_mul(1000).min(REVISION_TIME_MAX));
-        let first = match time > skipped.saturating_sub(FORCED_GAP).max(self.applied.0) {
-            true => time + random % 1000,
-            false => skipped + 1 + random % REVISION_GAP_MAX,
-        };
-        self.restart_revisions_at(first - self.applied.0);
-    }
-
-    fn restart_revisions_at(&mut self, offset: u64) {
-        self.values =
-            Values { first: self.applied, offset, last_write: self.values.last_write, ..Values::default() };
-    }
-
     /// Puts the first revisions where the group's random id says, so that it recognizes those of another group.
     pub(crate) fn choose_own_revisions(&mut self) {
-        if let Some(group) = self.group().filter(|_| self.supports(Feature::OwnRevisions)) {
-            let Range { start, end } = FIRST_REVISIONS;
-            self.values.offset = start + u64::from_be_bytes(group.id.0) % (end - start);
+        if let Some(group) =
+            self.group().map(|group| group.id).filter(|_| self.supports(Feature::OwnRevisions))
+        {
+            self.revisions.choose_range(group);
         }
     }
 
     /// Begins the revisions of a group that has just got the feature.
     pub(crate) fn begin_revisions(&mut self) {
-        self.values.first = self.applied;
-        self.choose_own_revisions();
         let data = self.objects().filter(|(_, row)| row.class == ObjectClass::Data);
-        self.values.last_write = data.map(|(_, row)| row.index).max().unwrap_or_default();
+        let last_write = data.map(|(_, row)| row.index).max().unwrap_or_default();
+        self.revisions.begin(self.applied, last_write);
+        self.choose_own_revisions();
         // It may have been restored from a backup of a lower level. Its object ids are all that is random in such a state.
         if self.group().is_some_and(|group| group.epoch > ClusterEpoch(1)) {
-            let random = self.next_object.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-            self.restart_revisions_at(self.values.offset + 1 + random % WIDE_GAP_MAX);
+            self.revisions.skip(self.applied, self.next_object.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         }
     }
 
@@ -201,13 +143,10 @@ impl State {
         if Some(generation) != self.generation() {
             return Err(Rejection::StaleGeneration(generation));
         }
-        let marks = self.values.marks_of(author.partition);
-        if self.values.written.get(&bucket).is_some_and(|written| *written > basis)
-            || basis < if is_unconditional_put { marks.protected } else { marks.other }
-        {
+        if self.revisions.may_have_changed(author.partition, bucket, basis, is_unconditional_put) {
             return Err(Rejection::NameChanged);
         }
-        let (index, revision) = (self.applied, self.revision_at(self.applied));
+        let (index, revision) = (self.applied, self.revisions.at(self.applied));
         let (outcome, effects) = match action {
             ValueAction::Put(new) => {
                 let object = new.content.object;
@@ -220,7 +159,7 @@ impl State {
             ValueAction::Nothing(outcome) => (outcome, Effects::default()),
         };
         if !effects.objects.is_empty() {
-            self.values.written.insert(bucket, index);
+            self.revisions.note_write(bucket, index);
         }
         let result = RequestState::Value(outcome);
         self.requests.record(request, index, result.clone());
@@ -251,7 +190,7 @@ impl State {
             self.keep_objects(author, &objects, DeletionKind::Ordinary, at, false)?;
             self.remove_objects(&objects);
         }
-        self.values.marks.entry(author.partition).or_default().deleted = self.applied;
+        self.revisions.note_delete(author.partition, self.applied);
         Ok(Effects { objects, ..Effects::default() })
     }
 
@@ -306,15 +245,11 @@ impl State {
                 continue;
             }
             if self.follows(Rule::Revisions) && new.is_some() {
-                self.values.last_write = self.applied;
+                self.revisions.last_write = self.applied;
             }
             if self.follows(Rule::Revisions) && !before.is_value_write {
                 for object in old.iter().chain(&new) {
-                    let marks = self.values.marks.entry(object.partition).or_default();
-                    marks.other = self.applied;
-                    if object.protected {
-                        marks.protected = self.applied;
-                    }
+                    self.revisions.note_other_change(object.partition, object.protected, self.applied);
                 }
                 // For its new partition, a moved value is a new one.
                 if let Some(moved) =
@@ -329,6 +264,3 @@ impl State {
         changes
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -2,7 +2,8 @@ use super::*;
 use crate::Finalization;
 use crate::tests::fixtures::{apply, group_of_three, info, object, request_context};
 use keyraft_core::codec;
-use keyraft_core::domain::{MemberId, Version};
+use keyraft_core::domain::{MemberId, Revision, Version};
+use keyraft_core::limits::FORCED_GAP;
 
 fn group() -> State {
     let mut state = group_of_three();
@@ -39,7 +40,7 @@ fn effects(state: &mut State, command: Command) -> Effects {
 }
 
 fn changed(state: &State, id: u64) -> CommandResult {
-    let revision = state.revision_at(state.applied());
+    let revision = state.revisions().at(state.applied());
     CommandResult::Request(RequestState::Value(ValueOutcome::Changed { revision, object: ObjectId(id) }))
 }
 
@@ -62,7 +63,7 @@ fn put_and_delete_take_one_entry_and_a_repetition_gets_the_first_result() {
         (changed(&state, 1), vec![DataChange::Deleted(ObjectId(1))])
     );
     assert_eq!((state.object_count(), state.pending().count()), (0, 0));
-    assert_eq!(state.last_change_besides_puts(PartitionId::DEFAULT), state.applied());
+    assert_eq!(state.revisions().last_change_besides_puts(PartitionId::DEFAULT), state.applied());
     assert_eq!(codec::decode(&codec::encode(&state).expect("encodes"), 9999), Ok(state));
 }
 
@@ -92,12 +93,12 @@ fn each_restore_has_revisions_of_its_own() {
     let mut state = group();
     let put = write(1, state.applied(), 7, ValueAction::Put(data(1, 1)));
     apply(&mut state, put);
-    let (written, old) = (state.applied(), state.revision_at(state.applied()));
+    let (written, old) = (state.applied(), state.revisions().at(state.applied()));
     let [one, other] = [5, 1 << 30].map(|random| {
         let mut next = state.survived_by(MemberId(1), info("one"), LogIndex(99)).expect("is a member");
         next.skip_random_ids(UnixMillis(0), random, 0);
-        assert_eq!(next.index_of(old), None);
-        next.revision_at(written)
+        assert_eq!(next.revisions().index_of(old), None);
+        next.revisions().at(written)
     });
     assert!(old < one && one < other);
 }
@@ -110,7 +111,7 @@ fn revisions_grow_through_restores_of_any_earlier_backup() {
         next.skip_random_ids(UnixMillis(1_800_000_000_000 + 1000 * seconds), random, 0);
         next
     };
-    let newest = |state: &State, entries| state.revision_at(LogIndex(state.applied().0 + entries));
+    let newest = |state: &State, entries| state.revisions().at(LogIndex(state.applied().0 + entries));
     let first = restore(&group(), 0, u64::MAX);
     let second = restore(&first, 1, u64::MAX);
     let third = restore(&group(), 2, 0);
