@@ -229,7 +229,7 @@ pub struct State {
     clients: access::clients::Clients,
     suspension: Arc<access::suspension::Suspension>,
     suspended_operators: Arc<std::collections::BTreeSet<keyraft_core::domain::Name>>,
-    admissions: access::admissions::Admissions,
+    admissions: access::Admissions,
     pins: access::partition_pins::PartitionPins,
     kmip_authorities: access::kmip_authority::KmipAuthorities,
 

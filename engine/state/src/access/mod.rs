@@ -1,6 +1,5 @@
 //! How applications and operators reach the group.
 
-pub(crate) mod admissions; // since when a caller has had its access
 pub(crate) mod applications; // applications with a certificate
 pub(crate) mod authority; // rotation of the CA
 pub(crate) mod certification; // new TLS keys of clients and operators
@@ -14,11 +13,13 @@ pub(crate) mod partition_pins; // the PINs of all partitions, and old PINs
 pub(crate) mod pins; // PINs, and counters of wrong ones
 pub(crate) mod suspension; // the clients and operators that are refused for the time being
 
+use crate::{State, shared};
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::domain::{
-    ApplicationName, Fingerprint, HostConfig, LogIndex, LoginMethod, MemberId, Name, Principal,
-    VirtualAddress,
+    ApplicationName, Feature, Fingerprint, HostConfig, LogIndex, LoginMethod, MemberId, Name, PartitionId,
+    Principal, VirtualAddress,
 };
+use serde::{Deserialize, Serialize};
 
 /// The part of the replicated state that says how the group is reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,5 +59,27 @@ impl Access {
     /// True if the operator is listed with this TLS key.
     pub fn has_operator(&self, name: &Name, tls: Fingerprint) -> bool {
         self.operators.get(name) == Some(&tls)
+    }
+}
+
+/// The entry that has added each client, and that has added each operator or last given it a further partition. A
+/// watch shows a caller no content of a value from before that.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Admissions(#[serde(deserialize_with = "shared::map")] OrdMap<Principal, LogIndex>);
+
+impl State {
+    /// The entry since which a caller has had access to a partition without a break. 0 if it has always had it.
+    pub fn access_since(&self, who: &Principal, partition: PartitionId) -> LogIndex {
+        self.admissions.0.get(who).copied().unwrap_or_default().max(self.grants().since(who, partition))
+    }
+
+    pub(crate) fn record_admission(&mut self, who: Principal) {
+        if self.supports(Feature::OwnRevisions) {
+            self.admissions.0.insert(who, self.applied);
+        }
+    }
+
+    pub(crate) fn forget_admission(&mut self, who: &Principal) {
+        self.admissions.0.remove(who);
     }
 }

@@ -1,10 +1,8 @@
-//! Rules for members without a quorum: fencing, and the start of a new cluster epoch.
+//! Fencing: members that have no quorum stop using keys. It holds only once every member has confirmed that it knows.
 
 use crate::apply::Applied;
-use crate::{Effects, Rejection, RejoinAttempts, ServingRole, State, SyncState};
-use imbl::OrdMap;
-use keyraft_core::domain::{ClusterEpoch, IsolatedService, LogIndex, MemberId, MemberInfo};
-use keyraft_core::limits::{FORCED_GAP, FORCED_MEMBER_GAP};
+use crate::{Effects, Rejection, State};
+use keyraft_core::domain::{IsolatedService, LogIndex, MemberId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -43,59 +41,6 @@ impl State {
             fence.unconfirmed.remove(&member);
         }
     }
-
-    /// The initial state of a new cluster epoch at its entry `applied`. It contains all objects, options,
-    /// PINs and applications. `survivor` is the only member, with this record, active and in sync whatever it
-    /// was before, and the state gets the newest level of its release. The next ids, which the lost members have probably
-    /// assigned, are skipped, and [`State::retire_lost_machines`] and [`State::skip_random_ids`] have to follow. None if the
-    /// survivor is not in the member list.
-    pub fn survived_by(&self, survivor: MemberId, info: MemberInfo, applied: LogIndex) -> Option<Self> {
-        let mut next = self.clone();
-        let group = next.group.as_mut()?;
-        group.epoch = ClusterEpoch(group.epoch.0 + 1);
-        let mut row = next.members.get(&survivor)?.clone();
-        for lost in self.members.keys().filter(|member| **member != survivor) {
-            next.record_former_member(*lost);
-        }
-        if row.info.transport_key != info.transport_key {
-            next.rotation.forget_token_of(survivor);
-            next.lock_mut().replacing.clear();
-        }
-        // The survivor registers its keys again, because this state may be older than its token.
-        next.rotation.recipients.clear();
-        // The survivor's own token may be among the lost ones, and so may members that it has never heard of.
-        next.rotation.exposed = self.generation();
-        next.kmip_authorities.next = None;
-        next.begin_epoch_in_lock();
-        let has_changed_mode = row.info.profile.fips != info.profile.fips;
-        row.info = info.clone();
-        row.sync_state = SyncState::InSync;
-        row.serving_role = ServingRole::Active;
-        row.rejoin_attempts = RejoinAttempts::default();
-        row.index = applied;
-        next.members = OrdMap::unit(survivor, row);
-        if has_changed_mode {
-            next.update_fips_exclusions(survivor);
-        }
-        next.vacate_places_of_lost(self, survivor, &info);
-        next.access.changed = applied;
-        next.next_member += FORCED_MEMBER_GAP;
-        next.next_object += FORCED_GAP;
-        next.reserved = OrdMap::new();
-        next.invites = OrdMap::new();
-        next.drop_approval_requests();
-        next.history = Default::default();
-        // The entries of a restored group have other indexes. A survivor still has its files.
-        if self.erasure != crate::Erasure::default() {
-            next.erasure = crate::Erasure::of_everything(applied);
-        }
-        if let Some(fence) = &mut next.fence {
-            fence.unconfirmed = BTreeSet::new();
-        }
-        next.applied = applied;
-        next.upgrade_at_once();
-        Some(next)
-    }
 }
 
 #[cfg(test)]
@@ -104,7 +49,8 @@ mod tests {
     use crate::tests::fixtures::{apply, group_of_three, info, invite};
     use crate::{Command, CommandResult};
     use keyraft_core::clock::UnixMillis;
-    use keyraft_core::domain::{GroupOption, InviteId};
+    use keyraft_core::domain::{ClusterEpoch, GroupOption, InviteId};
+    use keyraft_core::limits::FORCED_GAP;
 
     fn fence(state: &mut State, value: IsolatedService) {
         apply(state, Command::SetOption(GroupOption::IsolatedService(value)));

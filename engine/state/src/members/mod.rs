@@ -1,13 +1,10 @@
 //! Bootstrap, members, invitations and the in-sync set.
 
 pub(crate) mod addresses; // virtual addresses
-pub(crate) mod carry_over; // a state from another format
 pub(crate) mod epoch; // the first state of a new cluster epoch
-pub(crate) mod epoch_ids; // where the ids of a new epoch begin
 pub(crate) mod fencing; // members without a quorum
 pub(crate) mod finality; // which revocations every member has applied
-pub(crate) mod places; // the places of removed members
-pub(crate) mod weights; // the weights of members
+pub(crate) mod places; // weights, and the places of removed members
 
 use crate::apply::{Applied, malformed, truncate_reason};
 use crate::released::Rule;

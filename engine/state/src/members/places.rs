@@ -3,10 +3,19 @@
 //! `State::access` names only current members. `State::vacancies` has a complete copy of each host configuration and
 //! order with a vacant place. Only [`State::set_places`] writes them.
 
+use crate::apply::{Applied, malformed};
 use crate::released::Rule;
-use crate::{State, SyncState};
+use crate::{Access, Effects, Rejection, State, SyncState};
 use keyraft_core::domain::{MemberId, MemberInfo, Places};
+use keyraft_core::limits::{WEIGHT_DEFAULT, WEIGHT_MAX};
 use std::sync::Arc;
+
+impl Access {
+    /// A member's share of the new sources.
+    pub fn weight(&self, member: MemberId) -> u32 {
+        self.weights.get(&member).copied().unwrap_or(WEIGHT_DEFAULT)
+    }
+}
 
 impl State {
     /// The places of the current members, and the vacant ones.
@@ -45,6 +54,15 @@ impl State {
         let mut places = self.places();
         change(&mut places);
         self.set_places(places);
+    }
+
+    pub(crate) fn set_weight(&mut self, member: MemberId, weight: u32) -> Applied {
+        self.member(member).ok_or(Rejection::NoSuchMember(member))?;
+        if weight > WEIGHT_MAX {
+            return Err(malformed(&format!("a weight is at most {WEIGHT_MAX}")));
+        }
+        self.access.weights.insert(member, weight);
+        Ok(Effects { group_data_changed: true, ..Effects::default() })
     }
 
     /// Takes a member that has left the member list out of its places.

@@ -21,7 +21,7 @@ use std::fmt;
 /// What the state has gained since level 7. A new field stays empty until the group has its feature.
 struct NewerParts {
     history: History,
-    admissions: crate::access::admissions::Admissions,
+    admissions: crate::access::Admissions,
     suspension: std::sync::Arc<crate::access::suspension::Suspension>,
     suspended_operators: std::sync::Arc<std::collections::BTreeSet<keyraft_core::domain::Name>>,
     former_members: std::sync::Arc<crate::members::epoch::FormerMembers>,
