@@ -1,7 +1,24 @@
-//! The replicated state machine. `apply` is deterministic: it uses no clock, no random numbers, no IO and no
-//! token. The store keeps the envelopes, which contain most of the data, under their [`ContentKey`]. An
-//! envelope never changes, and is deleted once no checkpoint refers to it. So the state itself contains only
-//! an index entry per object.
+//! The replicated state machine: what the members of a group have agreed on.
+//!
+//! Raft gives every member the same sequence of [`Command`]s, and [`State::apply`] turns it into the same [`State`]. So
+//! `apply` uses no clock, no random numbers, no IO and no token. Whatever of these a change needs, the primary puts into
+//! the command. `apply` sends nothing either: it returns [`Effects`], and the member's tasks act on those, or compare their
+//! token with the state.
+//!
+//! **The state checks each change again.** A proposer decides from a state that may be outdated when its entry is applied,
+//! and may have been deposed. So roles, quotas, protection, approvals and generations are checked here, in the order of the
+//! log, and a command that fails gets a [`Rejection`] on every member alike. A request that is repeated after a lost
+//! answer gets its first result from the [`RequestTable`].
+//!
+//! **The state knows no key and no label.** Those are in *envelopes*, which contain most of the data, and which the store
+//! keeps under their [`ContentKey`]. An envelope never changes, and is deleted once no checkpoint refers to it. So the state
+//! has only an index entry for each object. Its maps share their structure, so a clone is cheap, and a checkpoint is
+//! written from one while further entries are applied.
+//!
+//! **What `apply` does to an entry never changes.** Logs are replayed by later releases, and members of two releases apply
+//! the same log during an upgrade. So new behaviour waits for a feature level, which the folder `released` explains.
+//!
+//! Begin with `command` and `apply`. Each other folder has one part of the state, with the commands that change it.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
@@ -83,16 +100,13 @@ pub enum SyncState {
     InSync,
 }
 
-/// A member in the member list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// The data that it reports about itself.
     pub info: MemberInfo,
-    /// Whether it is in sync.
     pub sync_state: SyncState,
     /// The entry that last changed this row.
     pub index: LogIndex,
-    /// Its role.
     pub serving_role: ServingRole,
     /// The attempts to readmit it to the in-sync set.
     pub rejoin_attempts: RejoinAttempts,
@@ -122,7 +136,6 @@ impl Member {
     }
 }
 
-/// The phase of an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// Committed, but not acknowledged yet: it is invisible, and all members import it.
@@ -136,13 +149,10 @@ pub enum Phase {
 /// An object: an index entry. Its envelope is in the store under `content`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
-    /// The key of its envelope.
     pub content: ContentKey,
-    /// Its class.
     pub class: ObjectClass,
     /// The type of a secret or private key that is not approved in FIPS mode.
     pub not_approved: Option<KeyAlgorithm>,
-    /// Its phase.
     pub phase: Phase,
     /// Members that do not support it, with the reason.
     pub excluded: BTreeMap<MemberId, Refusal>,
@@ -159,27 +169,21 @@ impl Object {
     }
 }
 
-/// An open invitation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invite {
     /// SHA-256 of its secret.
     pub secret_hash: [u8; 32],
-    /// When it expires.
     pub expires: UnixMillis,
-    /// The role of the invited member.
     pub serving_role: ServingRole,
 }
 
 /// The identity of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// Its id.
     pub id: GroupId,
-    /// Its cluster epoch.
     pub epoch: ClusterEpoch,
     /// The virtual token's label.
     pub label: String,
-    /// Its certificate authority.
     pub authority: Authority,
 }
 
@@ -265,7 +269,6 @@ impl State {
         self.applied = self.applied.max(index);
     }
 
-    /// The index of the last applied entry.
     pub fn applied(&self) -> LogIndex {
         self.applied
     }
@@ -275,7 +278,6 @@ impl State {
         self.group.as_ref()
     }
 
-    /// The options.
     pub fn options(&self) -> Options {
         self.options
     }
@@ -290,7 +292,6 @@ impl State {
         &self.pins.default
     }
 
-    /// The quotas of clients.
     pub fn quotas(&self) -> &Quotas {
         &self.quotas
     }
@@ -310,7 +311,6 @@ impl State {
         self.members.iter().map(|(id, member)| (*id, member))
     }
 
-    /// One member.
     pub fn member(&self, id: MemberId) -> Option<&Member> {
         self.members.get(&id)
     }
@@ -343,7 +343,6 @@ impl State {
         self.group().is_some() && self.member(id).is_none() && !self.is_future_member(id)
     }
 
-    /// True if an invitation is open now.
     pub fn has_open_invite(&self, now: UnixMillis) -> bool {
         self.invites.values().any(|invite| invite.expires > now)
     }
@@ -357,12 +356,10 @@ impl State {
             .collect()
     }
 
-    /// The members that are in sync.
     pub fn in_sync(&self) -> BTreeSet<MemberId> {
         self.members.iter().filter(|(_, m)| m.sync_state == SyncState::InSync).map(|(id, _)| *id).collect()
     }
 
-    /// An open invitation.
     pub fn invite(&self, id: InviteId) -> Option<&Invite> {
         self.invites.get(&id)
     }

@@ -22,16 +22,12 @@ impl std::fmt::Display for CommandResult {
     }
 }
 
-/// A log id of this group.
 pub type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
-/// A log entry of this group.
 pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
-/// A vote of this group.
 pub type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 /// Raft's membership as it is stored.
 pub type Membership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 
-/// Storage for this group's log.
 pub trait LogStorage: RaftLogStorage<TypeConfig> {}
 
 impl<L: RaftLogStorage<TypeConfig>> LogStorage for L {}
@@ -47,7 +43,6 @@ pub fn command_of(entry: &Entry) -> Option<&Command> {
     }
 }
 
-/// See [`Command::is_routine`].
 pub fn is_routine(entry: &Entry) -> bool {
     command_of(entry).is_some_and(Command::is_routine)
 }

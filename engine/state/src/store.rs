@@ -16,7 +16,6 @@ pub struct Checkpoint {
     pub last: Option<LogId>,
     /// Raft's membership after that entry.
     pub membership: Membership,
-    /// The state.
     pub state: State,
 }
 
@@ -85,7 +84,6 @@ pub trait Store: Send + Sync + 'static {
         Ok(false)
     }
 
-    /// Reads one envelope.
     fn content(&self, key: ContentKey) -> io::Result<Option<Envelope>>;
 
     /// Like [`Store::content`], but damage is a result, and never stops the store.
@@ -155,6 +153,5 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
-    /// Reads the last saved checkpoint.
     fn load_checkpoint(&self) -> io::Result<Option<Checkpoint>>;
 }

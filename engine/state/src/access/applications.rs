@@ -8,7 +8,6 @@ use keyraft_core::domain::{ApplicationName, Fingerprint};
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 
-/// The list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applications(#[serde(deserialize_with = "shared::map")] OrdMap<ApplicationName, Fingerprint>);
 
@@ -27,7 +26,6 @@ impl Applications {
         self.0.get(name) == Some(&tls)
     }
 
-    /// The TLS key of an application.
     pub fn key_of(&self, name: &ApplicationName) -> Option<Fingerprint> {
         self.0.get(name).copied()
     }

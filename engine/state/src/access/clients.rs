@@ -24,15 +24,11 @@ pub(crate) struct Clients {
 /// A time at which a certificate of a client ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientExpiry {
-    /// The client.
     pub client: ApplicationName,
-    /// The time.
     pub at: UnixMillis,
-    /// What ends.
     pub kind: ClientExpiryKind,
 }
 
-/// What ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientExpiryKind {
     /// Its newest certificate.

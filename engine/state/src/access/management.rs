@@ -212,7 +212,6 @@ impl super::Access {
         self.bindings.iter()
     }
 
-    /// A host configuration.
     pub fn host_config(&self, name: &Name) -> Option<&HostConfig> {
         self.host_configs.get(name)
     }

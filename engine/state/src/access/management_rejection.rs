@@ -7,13 +7,11 @@ use serde::{Deserialize, Serialize};
 /// The reason. The order of the variants is the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ManagementRejection {
-    /// There is no such host configuration.
     #[error("there is no host configuration '{0}': see 'keyraft host-config list'")]
     NoSuchHostConfig(Name),
     /// The name is in use.
     #[error("a host configuration '{0}' already exists: change it with 'keyraft host-config set {0}'")]
     HostConfigExists(Name),
-    /// There are too many host configurations.
     #[error(
         "the group has {HOST_CONFIGS_MAX} host configurations, which is the maximum: delete one with \
          'keyraft host-config delete'"
@@ -28,7 +26,6 @@ pub enum ManagementRejection {
          set {1}' with --host-config or --no-host-config first"
     )]
     HostConfigInUse(Name, ApplicationName),
-    /// There is no such operator.
     #[error("there is no operator '{0}': see 'keyraft operator list'")]
     NoSuchOperator(Name),
     /// The name is in use with another key.
@@ -37,7 +34,6 @@ pub enum ManagementRejection {
          --replace --out FOLDER'"
     )]
     OperatorExists(Name),
-    /// There are too many operators.
     #[error(
         "{REMOTE_OPERATORS_MAX} operators have certificates, which is the maximum: remove one with 'keyraft \
          operator remove'"

@@ -1,4 +1,11 @@
-//! How applications and operators reach the group.
+//! Who may reach the group, and how: clients, operators, PINs, certificate authorities and host configurations.
+//!
+//! A certificate of the group's CA is not enough. Its name and its TLS key must also be listed here, so one entry revokes it
+//! at every member, and nobody needs a revocation list. For the same reason the counters of wrong PINs are in the state: a
+//! client gains no attempts by asking another member.
+//!
+//! [`Access`] has what applications fetch as their topology, with the entry that has last changed it. The roles of clients
+//! are in `partitions`, and the decisions about single calls in the crate `keyraft-policy`.
 
 pub(crate) mod applications; // applications with a certificate
 pub(crate) mod authority; // rotation of the CA
@@ -35,7 +42,6 @@ pub struct Access {
     pub(crate) operators: OrdMap<Name, Fingerprint>,
     /// Those of them that only list what the partitions hold. All others are officers of each.
     pub(crate) read_only_operators: OrdSet<Name>,
-    /// The weights that operators have set.
     pub(crate) weights: OrdMap<MemberId, u32>,
     pub(crate) addresses: Vec<VirtualAddress>,
 }

@@ -15,7 +15,6 @@ pub type PinId = (PartitionId, Role);
 /// A replaced PIN that still logs in. It has no date, because the clock of any primary may be wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldPin {
-    /// The PIN.
     pub pin: Pin,
     /// How long it stays valid after `since`.
     pub seconds_left: u64,
@@ -62,7 +61,6 @@ impl State {
         }
     }
 
-    /// A current PIN.
     pub fn pin(&self, (partition, role): PinId) -> &Pin {
         self.pins_in(partition).pin(role)
     }

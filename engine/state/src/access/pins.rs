@@ -39,7 +39,6 @@ impl fmt::Debug for PinHash {
 /// so the log does not help to guess the PIN.
 pub type AttemptTag = [u8; 16];
 
-/// A role's PIN.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {
     /// Its hash; None if it is not set.
@@ -55,7 +54,6 @@ pub struct Pin {
 pub enum PinChange {
     /// Sets or removes it, and ends an old PIN.
     Set {
-        /// The new hash.
         hash: Option<PinHash>,
         /// The version that it replaces.
         follows: u32,
@@ -100,7 +98,6 @@ impl Tries {
     }
 }
 
-/// The PINs and the counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pins {
     user: Pin,
@@ -111,7 +108,6 @@ pub struct Pins {
 }
 
 impl Pins {
-    /// A role's PIN.
     pub fn pin(&self, role: Role) -> &Pin {
         match role {
             Role::User => &self.user,

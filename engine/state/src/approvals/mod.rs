@@ -26,7 +26,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The rules and the open requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Approvals {
     rules: ApprovalRules,
@@ -101,7 +100,6 @@ impl State {
         ApprovalStatus { request: open.request.clone(), rules: rules.collect(), by_recovery_key }
     }
 
-    /// The present recovery keys.
     pub fn recovery_fingerprints(&self) -> BTreeSet<Fingerprint> {
         self.recovery_keys().iter().map(|key| Fingerprint::of(key)).collect()
     }

@@ -12,7 +12,6 @@ pub enum ApprovalRejection {
     /// The rule was removed while the request was on its way.
     #[error("the approval rules have just changed: try again")]
     NotNeeded,
-    /// There is no such request.
     #[error(
         "request {0} is not open. It may have run, expired or been cancelled: see 'keyraft approval list'"
     )]
@@ -34,7 +33,6 @@ pub enum ApprovalRejection {
         "only {1} can cancel request {0}, and you have no approval to take back. The request expires by itself"
     )]
     NotOwn(ApprovalId, Principal),
-    /// Too many are open.
     #[error("too many requests wait for approval: end some of yours with 'keyraft approval cancel'")]
     TooManyRequests,
     /// The key of such an operator lies on a server.

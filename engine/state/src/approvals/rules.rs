@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 type Rule<'a> = (&'a RuleScope, &'a ApprovalRule);
 
 impl State {
-    /// The group's rules.
     pub fn approval_rules(&self) -> &ApprovalRules {
         &self.approvals.rules
     }

@@ -23,7 +23,6 @@ use std::fmt;
 /// A client's change request: its id, and the bound below which the client will not repeat any request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestContext {
-    /// The request.
     pub id: RequestId,
     /// Results of requests with a lower sequence may be dropped. Asking for one returns Expired.
     pub watermark: u64,
@@ -34,12 +33,10 @@ pub struct RequestContext {
     pub generation: Generation,
 }
 
-/// A command in the log.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Command {
     /// The first entry of a group: its id, its first member (in sync), its first SMK generation.
     Bootstrap(Box<Bootstrap>),
-    /// Sets an option of the group.
     SetOption(GroupOption),
     /// Lets members use the commands and requests of this level. Refused unless all of them support it.
     Upgrade(FeatureLevel),
@@ -48,44 +45,35 @@ pub enum Command {
     /// All peers have joined a group that forms itself.
     MarkFormed,
 
-    /// Creates an invitation.
     Invite {
         /// Its public id.
         id: InviteId,
         /// SHA-256 of its secret.
         secret_hash: [u8; 32],
-        /// When it expires.
         expires: UnixMillis,
         /// When the primary created it. Invitations that had expired by then are removed.
         at: UnixMillis,
-        /// The role of the invited member.
         serving_role: ServingRole,
     },
     /// Admits the holder of an invitation as a new member, which is not in sync yet. The invitation is used
     /// up.
     Admit {
-        /// The invitation.
         invite: InviteId,
         /// When the primary checked it.
         at: UnixMillis,
-        /// The new member.
         info: Box<MemberInfo>,
     },
     /// A member reports new data about itself: a new address, token or capability.
     Announce {
-        /// The member.
         member: MemberId,
-        /// Its data.
         info: Box<MemberInfo>,
     },
     /// Removes a member permanently. Its id is never used again.
     RemoveMember {
-        /// The member.
         member: MemberId,
     },
     /// The same, with what the primary knows about the member's machine.
     EndMembership {
-        /// The member.
         member: MemberId,
         /// True if it has stored that it left the in-sync set.
         has_stopped: bool,
@@ -94,29 +82,23 @@ pub enum Command {
     },
     /// These members have stored the revocations up to an entry, or cannot serve until they have.
     ConfirmRevocations {
-        /// The members.
         members: BTreeSet<MemberId>,
-        /// The entry.
         up_to: LogIndex,
     },
     /// Makes a member active or a standby member. Refused for the last active member. Repeating this changes
     /// nothing.
     SetServingRole {
-        /// The member.
         member: MemberId,
-        /// The new role.
         serving_role: ServingRole,
     },
     /// Sets a member's priority for the selection of the primary.
     SetPriority {
-        /// The member.
         member: MemberId,
         /// The lowest value is preferred.
         priority: u8,
     },
     /// Sets a member's share of the sources in service mode `distributed`.
     SetWeight {
-        /// The member.
         member: MemberId,
         /// Its weight. With 0, it gets calls only while no other member is healthy.
         weight: u32,
@@ -126,7 +108,6 @@ pub enum Command {
     /// A member has stored on disk that fencing is enabled since this entry. From now on it never serves
     /// without a lease, whatever happens to it.
     ConfirmFence {
-        /// The member.
         member: MemberId,
         /// The entry that enabled fencing.
         since: LogIndex,
@@ -134,31 +115,25 @@ pub enum Command {
 
     /// From this entry on, changes wait for this member too. It is in sync once it has reached this entry.
     EnterInSync {
-        /// The member.
         member: MemberId,
     },
     /// The member's reconciler has reached an index at or after its entry: it is in sync.
     ReachInSync {
-        /// The member.
         member: MemberId,
         /// The index that its reconciler has reached.
         reached: LogIndex,
     },
     /// Removes a member from the in-sync set. Refused for the last one.
     LeaveInSync {
-        /// The member.
         member: MemberId,
-        /// The reason.
         reason: LeaveReason,
     },
     /// Counts a failed attempt to readmit a member to the in-sync set, because it could not be reached.
     CountRetry {
-        /// The member.
         member: MemberId,
     },
     /// An operator asks to readmit a member to the in-sync set, regardless of the number of attempts.
     RequestReadmission {
-        /// The member.
         member: MemberId,
     },
 
@@ -166,30 +141,24 @@ pub enum Command {
     ReserveIds {
         /// The primary.
         member: MemberId,
-        /// The number of ids.
         count: u64,
     },
     /// Creates, replaces or deletes objects of a partition.
     ChangeObjects {
-        /// The request.
         request: RequestContext,
         /// Who makes the change, and where.
         author: Authorship,
-        /// The change.
         change: ObjectChange,
     },
     /// The comparison of a compare-and-set failed: its request ends, and the object does not change.
     CompareFailed {
-        /// The request.
         request: RequestContext,
-        /// The object.
         object: ObjectId,
         /// The compared version. Refused if the object was changed in the meantime.
         version: Version,
     },
     /// Records the labels of keys that this author is about to delete, move or rename.
     RetireLabels(Author, Vec<(keyraft_core::domain::LabelDigest, ObjectId)>),
-    /// Finalizes creations and deletions.
     Finalize {
         /// One per request.
         finalizations: Vec<Finalization>,
@@ -208,7 +177,6 @@ pub enum Command {
 
     /// Allows an application to authenticate with a certificate. Repeating this changes nothing.
     AddClient {
-        /// Its name.
         name: ApplicationName,
         /// The key of its certificate.
         tls: Fingerprint,
@@ -217,12 +185,10 @@ pub enum Command {
     },
     /// Revokes an application's access.
     RemoveClient {
-        /// Its name.
         name: ApplicationName,
     },
     /// Allows an operator to authenticate with a certificate. Repeating this changes nothing.
     AddOperator {
-        /// Its name.
         name: Name,
         /// The key of its certificate.
         tls: Fingerprint,
@@ -231,9 +197,7 @@ pub enum Command {
     },
     /// Changes a host configuration, a binding or the list of operators, once for each request.
     Manage {
-        /// The request.
         request: RequestContext,
-        /// The change.
         change: Box<ManagementChange>,
     },
     /// Applies a command without a result of its own once for each request.
@@ -249,17 +213,14 @@ pub enum Command {
         author: Authorship,
         /// Whose PIN it is.
         role: Role,
-        /// The change.
         change: PinChange,
     },
     /// Replaces the CA by one of the current SMK generation.
     ReplaceAuthority(Authority),
-    /// Changes the CA of the KMIP ports.
     ChangeKmipAuthority(crate::KmipAuthorityChange),
 
     /// A step of the rotation of the SMK.
     Rotation(RotationChange),
-    /// A change to a locked group.
     Lock(Box<crate::LockChange>),
 }
 
@@ -281,7 +242,6 @@ pub enum Authorship {
 pub struct Author {
     /// The client, or an operator.
     pub who: Principal,
-    /// The partition.
     pub partition: PartitionId,
 }
 
@@ -304,7 +264,6 @@ pub enum ObjectChange {
     Create {
         /// One object, a key pair, or a batch.
         objects: Vec<NewObject>,
-        /// True if they are protected.
         protected: bool,
     },
     /// Replaces a finalized object by its next version, with the same class and exclusions. The change is visible
@@ -313,23 +272,19 @@ pub enum ObjectChange {
     /// Deletes objects. They are invisible immediately. The deletion is complete when all in-sync members have deleted
     /// their copies.
     Remove {
-        /// The objects.
         objects: Vec<ObjectId>,
         /// When the primary proposed it.
         at: UnixMillis,
-        /// How it was requested.
         kind: DeletionKind,
     },
     /// Like Create, from deleted objects. They are kept until it is finalized.
     Restore {
-        /// The deleted objects.
         deleted: Vec<ObjectId>,
         /// The new ones, in the same order.
         objects: Vec<NewObject>,
     },
     /// Like Replace, by a version that permits less. Members erase the earlier ones.
     Restrict {
-        /// The new version.
         object: NewObject,
         /// True if it is locked, and the last one was not.
         locks: bool,
@@ -342,12 +297,10 @@ pub enum ObjectChange {
     CreateRecorded {
         /// One object, or a key pair.
         objects: Vec<NewObject>,
-        /// True if they are protected.
         protected: bool,
     },
     /// Like Restrict, for a protected key that an operator makes unextractable.
     RestrictProtected {
-        /// The new version.
         object: NewObject,
         /// True if it is locked, and the last one was not.
         locks: bool,
@@ -424,23 +377,17 @@ impl Command {
 /// The initial state of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrap {
-    /// Its id.
     pub group: GroupId,
     /// 1 for a new group.
     pub epoch: ClusterEpoch,
     /// The virtual token's label.
     pub label: String,
-    /// The first member.
     pub info: MemberInfo,
-    /// The first SMK generation.
     pub smk: Smk,
-    /// The group's certificate authority.
     pub authority: Authority,
-    /// The initial options.
     pub options: Options,
 }
 
-/// The group's certificate authority.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
     /// Its certificate, DER.
@@ -480,7 +427,6 @@ pub struct NewObject {
 pub struct Finalization {
     /// The request that started it.
     pub request: RequestId,
-    /// The result.
     pub result: FinalizationResult,
 }
 
@@ -490,7 +436,6 @@ pub enum FinalizationResult {
     /// These members have imported (creation) or deleted (deletion) the object. Only valid if they include
     /// the whole in-sync set.
     Done {
-        /// The members.
         holders: BTreeSet<MemberId>,
         /// Members whose tokens refused it, with `partial_keys = allow`.
         excluded: BTreeMap<MemberId, Refusal>,
@@ -502,7 +447,6 @@ pub enum FinalizationResult {
 /// Why a healthy member refused an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
-    /// The member.
     pub member: MemberId,
     /// The reason, for the operator. At most `limits::TEXT_MAX_BYTES`.
     pub reason: String,
@@ -517,12 +461,7 @@ pub enum CommandResult {
     /// The id of the new member.
     Admitted(MemberId),
     /// The reserved ids: `first` to `first + count - 1`.
-    Reserved {
-        /// The first id.
-        first: ObjectId,
-        /// The number of ids.
-        count: u64,
-    },
+    Reserved { first: ObjectId, count: u64 },
     /// The state of the request after this command: for the commands that have one.
     Request(RequestState),
     /// For each finished request, in order, whether it was applied now.

@@ -18,7 +18,6 @@ pub enum Rejection {
     /// A command before Bootstrap.
     #[error("the group does not exist yet")]
     NotBootstrapped,
-    /// There is no such member.
     #[error("there is no member {0}: see 'keyraft member list'")]
     NoSuchMember(MemberId),
     /// The group has the maximum number of members.
@@ -35,7 +34,6 @@ pub enum Rejection {
         "the invitation is unknown, used, expired or older than the removal of a member: ask for a new one with 'keyraft invite'"
     )]
     InviteInvalid,
-    /// There are too many open invitations.
     #[error("{max} invitations are open, which is the maximum: use one, or wait until one expires", max = keyraft_core::limits::INVITES_MAX)]
     TooManyInvites,
     /// The last in-sync member cannot leave the set.
@@ -78,10 +76,8 @@ pub enum Rejection {
          user's PIN with C_InitPIN. An operator can unlock both PINs with 'keyraft pin set'", max = keyraft_core::limits::PIN_TRIES_MAX
     )]
     PinLocked,
-    /// No PIN is set.
     #[error("the {0} PIN is not set: an operator can set it with 'keyraft pin set --role {0}'")]
     PinNotSet(Role),
-    /// The PIN was changed in the meantime.
     #[error("the {0} PIN was changed in the meantime: try again")]
     PinChanged(Role),
     /// The object was changed in the meantime.
@@ -92,10 +88,8 @@ pub enum Rejection {
         "a client '{0}' already exists: use another name, or give it a new folder with 'keyraft client add {0} --replace --out DIR'"
     )]
     ClientExists(ApplicationName),
-    /// There is no such client.
     #[error("there is no client '{0}': see 'keyraft client list'")]
     NoSuchClient(ApplicationName),
-    /// There are too many clients.
     #[error("the group has as many clients as it takes, which is {max} once all members are upgraded: remove one that is no longer used", max = keyraft_core::limits::APPLICATIONS_MAX)]
     TooManyClients,
     /// The last active member cannot become a standby member.
@@ -107,10 +101,8 @@ pub enum Rejection {
     /// A change to a host configuration, a binding or the list of operators.
     #[error(transparent)]
     Management(#[from] ManagementRejection),
-    /// There is no such virtual address.
     #[error("there is no virtual address {0}: see 'keyraft address list'")]
     NoSuchAddress(IpAddr),
-    /// There are too many virtual addresses.
     #[error("the group has {max} virtual addresses, which is the maximum: remove one with 'keyraft address remove'", max = keyraft_core::limits::ADDRESSES_MAX)]
     TooManyAddresses,
     /// Too many generations of the SMK are live.
@@ -130,7 +122,6 @@ pub enum Rejection {
     /// A partition, a grant or a protected object.
     #[error(transparent)]
     Partition(#[from] PartitionRejection),
-    /// A change to a locked group.
     #[error(transparent)]
     Lock(#[from] crate::LockRejection),
     /// The name of a value may have been written since the primary looked it up.

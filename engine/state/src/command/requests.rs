@@ -19,7 +19,6 @@ pub struct RequestTable {
     forgotten: Option<LogIndex>,
 }
 
-/// The results of one client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ClientRow {
     watermark: u64,

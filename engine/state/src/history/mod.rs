@@ -153,7 +153,6 @@ impl State {
         self.has_history() && self.history.marked_term != term
     }
 
-    /// The position of this state.
     pub fn position(&self) -> Position {
         let last = self.history.digests.get_max().zip(self.history.marks.get_max());
         Position { index: self.applied, digests: last.map(|((_, digest), (_, mark))| (*digest, mark.digest)) }

@@ -1,4 +1,12 @@
-//! Bootstrap, members, invitations and the in-sync set.
+//! The member list: the first member, invitations, removals and the in-sync set.
+//!
+//! This list says who belongs to the group, and Raft's membership follows it. A member is admitted with an invitation that
+//! the same entry uses up, and gets an id that is never given out again. It keeps its own record up to date by announcing
+//! it. A removal revokes all open invitations, because the removed member may know one.
+//!
+//! A member in Raft's quorum has the log, but its token may lack keys. So each member also has a [`SyncState`]. Changes wait
+//! for those that are in sync or are entering the set, and only those in sync use keys. The last member in sync can neither
+//! leave the set nor be removed, because it may be the only one with an acknowledged key.
 
 pub(crate) mod addresses; // virtual addresses
 pub(crate) mod epoch; // the first state of a new cluster epoch
@@ -21,7 +29,6 @@ use keyraft_core::limits::{
     TOKEN_MECHANISMS_MAX,
 };
 
-/// The first member of a group.
 const FIRST_MEMBER: MemberId = MemberId(1);
 
 fn members_changed() -> Effects {

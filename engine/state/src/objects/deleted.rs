@@ -106,7 +106,6 @@ impl State {
         row.expires_ms.map_or(row.keep_ms, |expires| expires.saturating_sub(self.deleted.timer_ms))
     }
 
-    /// See [`KeptMarks`].
     pub fn kept_marks(&self) -> KeptMarks {
         self.deleted.marks
     }

@@ -40,7 +40,6 @@ impl Erasure {
 }
 
 impl State {
-    /// See [`Erasure`].
     pub fn erasure(&self) -> &Erasure {
         &self.erasure
     }

@@ -15,13 +15,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// A deleted object that can be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptObject {
-    /// The key of its envelope.
     pub content: ContentKey,
-    /// Its class.
     pub class: ObjectClass,
-    /// Its partition.
     pub partition: PartitionId,
-    /// True if it was protected.
     pub protected: bool,
     /// Who deleted it.
     pub by: Principal,

@@ -1,4 +1,16 @@
-//! Object ids, creation, deletion, and their finalization.
+//! Objects: their ids, their creation and deletion, and the finalization of both.
+//!
+//! An envelope is encrypted for the id of its object, so the primary needs the id before it proposes the entry. It reserves
+//! a block of ids in the log. Each is used at most once, so a handle never names another object.
+//!
+//! A key is usable only where a token has it. So a creation takes two entries. The first one adds the object in the
+//! [`Phase`] `Creating`, in which no application sees it, and every member imports it. The second one finalizes it, and is
+//! accepted only if it names every member that changes wait for at that moment. If a member refuses the key, the creation is
+//! aborted, or the member is excluded, as the group's options say. A deletion hides the object at once, and is finalized in
+//! the same way. It is never aborted.
+//!
+//! A change of attributes replaces the envelope by its next version in one entry. Of two changes that are based on the same
+//! version, the second is rejected.
 
 pub(crate) mod backups; // the last backup
 pub(crate) mod deleted; // restores, purges and expires deleted objects

@@ -32,11 +32,9 @@ pub struct Quotas {
      longer needs, or run 'keyraft client quota set {client} --{resource} N'"
 )]
 pub struct QuotaExceeded {
-    /// The client.
     pub client: Principal,
     /// Objects or bytes.
     pub resource: Resource,
-    /// The client's quota.
     pub quota: u64,
 }
 

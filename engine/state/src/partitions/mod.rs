@@ -1,5 +1,9 @@
 //! The partitions, and the partition of each object.
 //!
+//! A partition is access control in the state. Tokens know nothing of it: each object has a [`Placement`] here, and each
+//! client has grants. So moving or protecting a key changes no envelope and no token. Every change of an object names its
+//! author, whose role is checked when the entry is applied, so a revocation holds for all later entries.
+//!
 //! Invariants: `default` always exists. Every placement and every grant names an existing partition. A partition's
 //! `placed` is the sum of its placements.
 
@@ -20,10 +24,8 @@ use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
-    /// Its name.
     pub name: Name,
     /// How long a deleted object can be restored, seconds.
     pub keep_deleted_seconds: u64,
@@ -63,7 +65,6 @@ impl Partition {
 /// Where an object is. The default is that of an object that was last written before its group had partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// Its partition.
     pub partition: PartitionId,
     /// True if it cannot be changed, and is deleted only by force.
     pub protected: bool,
@@ -111,7 +112,6 @@ impl State {
         self.partitions.all.iter().map(|(id, partition)| (*id, partition))
     }
 
-    /// One partition.
     pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
         self.partitions.all.get(&id)
     }
@@ -141,7 +141,6 @@ impl State {
         self.partition(id).is_some_and(|partition| partition.refuses_unlocked_keys)
     }
 
-    /// The grants of clients.
     pub fn grants(&self) -> &Grants {
         &self.partitions.grants
     }

@@ -13,7 +13,6 @@ pub enum PartitionRejection {
     /// The name is that of a partition, or the label of the group.
     #[error("a partition with the name or label '{0}' already exists: see 'keyraft partition list'")]
     Exists(Name),
-    /// There are too many partitions.
     #[error(
         "the group cannot have more than {PARTITIONS_MAX} partitions: delete one with 'keyraft partition delete'"
     )]

@@ -36,13 +36,11 @@ pub struct Lock {
     offered: BTreeSet<MemberId>,
     /// True if one of those is no member any more.
     pub is_exposed: bool,
-    /// The members' tokens.
     pub tokens: BTreeMap<MemberId, ReportedToken>,
     /// The names whose next token is accepted.
     pub accepted_names: BTreeSet<String>,
     /// The names of all members that ever had a locked SMK in a token with ways out.
     pub weak_holders: BTreeMap<String, BTreeSet<WayOut>>,
-    /// The running ceremony.
     pub ceremony: Option<Ceremony>,
     /// The last ceremony of each member, until it has confirmed that it has no keys of it.
     pub unclosed: BTreeMap<MemberId, CeremonyId>,
@@ -54,7 +52,6 @@ pub struct Lock {
     pub replacing: BTreeSet<MemberId>,
 }
 
-/// A member's token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedToken {
     /// What the member has found.
@@ -75,7 +72,6 @@ impl ReportedToken {
 }
 
 impl Lock {
-    /// The current locked SMK.
     pub fn current(&self) -> Option<LockedSmkId> {
         self.generations.last_key_value().map(|(_, (id, _))| *id)
     }

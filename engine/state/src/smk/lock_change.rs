@@ -28,9 +28,7 @@ pub enum LockChange {
     /// Takes the place of [`RotationChange::Install`](crate::RotationChange::Install).
     #[display("Install {}", installation.smk.generation)]
     Install {
-        /// The generation.
         installation: Box<Installation>,
-        /// Its locked SMK.
         locked: TaggedSmk,
         /// The answer that has brought it. None if it is the current one.
         answer: Option<AnswerId>,
@@ -58,7 +56,6 @@ pub enum LockChange {
     InstallForNewKeys {
         /// The generations, for exactly the recovery keys that the beginning has named.
         new: Box<RecoveryInstallation>,
-        /// The new locked SMK.
         locked: TaggedSmk,
         /// The answer that has brought it.
         answer: AnswerId,
@@ -79,18 +76,14 @@ pub struct TaggedSmk {
 /// Identifies an answer. One request can have several, each with another new SMK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnswerId {
-    /// Its ceremony.
     pub ceremony: CeremonyId,
-    /// Its hash.
     pub hash: Fingerprint,
 }
 
 /// A ceremony. Its transport keys are only in the memory of the receivers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ceremony {
-    /// Its id.
     pub id: CeremonyId,
-    /// What it does.
     pub purpose: CeremonyPurpose,
     /// The generation whose envelope key authenticates request and answer.
     pub generation: Generation,
@@ -127,12 +120,7 @@ pub enum LockRejection {
         "the token of '{name}' would let a stolen host take the keys of a locked group: {}. Use another token, or \
          accept that at a running member with \"{}\", and try again", list_ways_out(.ways_out), accept_command(.name)
     )]
-    TokenNotAccepted {
-        /// The member's name.
-        name: String,
-        /// The ways out.
-        ways_out: BTreeSet<WayOut>,
-    },
+    TokenNotAccepted { name: String, ways_out: BTreeSet<WayOut> },
     /// One ceremony runs at a time.
     #[error("ceremony {0} ({1}) is still running: let it finish, or run 'keyraft ceremony cancel'")]
     Running(CeremonyId, CeremonyPurpose),

@@ -36,7 +36,6 @@ impl RecoveryChange {
 /// The first generation for other recovery keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryInstallation {
-    /// The generation.
     pub installation: Installation,
     /// The live generations, encrypted to the same keys.
     pub earlier: Vec<Smk>,

@@ -20,7 +20,6 @@ use keyraft_core::limits::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The progress of rotations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotation {
     /// The newest generation that each member is known to have on disk. It has all older live ones too.
@@ -53,7 +52,6 @@ impl Rotation {
 }
 
 impl State {
-    /// The progress of rotations.
     pub fn rotation(&self) -> &Rotation {
         &self.rotation
     }
@@ -136,7 +134,6 @@ impl State {
         next.filter(|_| self.smks.len() < limit).map(Generation).ok_or(Rejection::TooManyGenerations)
     }
 
-    /// The time of the next scheduled rotation.
     pub fn next_rotation(&self) -> Option<UnixMillis> {
         Some(UnixMillis(self.rotation.schedule_start?.0.saturating_add(self.options.smk_rotation.millis()?)))
     }

@@ -18,20 +18,11 @@ pub enum RotationChange {
     Install(Box<Installation>),
     /// Adds the copy for a member whose keys were unknown at the installation.
     #[display("Deliver {generation} to {member}")]
-    Deliver {
-        /// The member.
-        member: MemberId,
-        /// The generation.
-        generation: Generation,
-        /// Its copy.
-        copy: Box<MemberCopy>,
-    },
+    Deliver { member: MemberId, generation: Generation, copy: Box<MemberCopy> },
     /// A member has a generation in its token and on its disk.
     #[display("Confirm {generation} by {member}")]
     Confirm {
-        /// The member.
         member: MemberId,
-        /// The generation.
         generation: Generation,
         /// Its keys for the next one.
         recipient: Recipient,
@@ -56,20 +47,17 @@ pub enum RotationChange {
 /// A new generation. Nothing in it is encrypted under an older one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installation {
-    /// The generation.
     pub smk: Smk,
     /// A copy for each member whose keys are known.
     pub copies: BTreeMap<MemberId, MemberCopy>,
     /// The primary's time.
     pub at: UnixMillis,
-    /// The reason.
     pub reason: RotationReason,
 }
 
 /// A generation of the SMK in the replicated state.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Smk {
-    /// Its number.
     pub generation: Generation,
     /// The SMK wrapped by itself (RFC 5649, 40 bytes). It is unwrapped during admission and is never an
     /// application's object.

@@ -44,7 +44,6 @@ pub struct ValueWrite {
     pub bucket: u16,
     /// True for a put without a condition. Only a protected object can keep it from becoming the value.
     pub is_unconditional_put: bool,
-    /// What happens.
     pub action: ValueAction,
 }
 
@@ -62,11 +61,8 @@ pub enum ValueAction {
 /// A finalized data object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataObject {
-    /// Its envelope.
     pub content: ContentKey,
-    /// Its partition.
     pub partition: PartitionId,
-    /// True if it is protected.
     pub protected: bool,
     /// The entry that has last written it, or has moved it.
     pub index: LogIndex,
@@ -77,7 +73,6 @@ pub struct DataObject {
 pub enum DataChange {
     /// It was created, replaced, moved, protected or unprotected.
     Set(DataObject),
-    /// It was deleted.
     Deleted(ObjectId),
     /// It was kept after its deletion, and is purged now.
     Purged(ObjectId),
