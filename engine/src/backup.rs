@@ -30,6 +30,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tracing::{error, info};
 
+/// The characters of a label that name an object which a backup leaves out.
+const LEFT_OUT_LABEL_CHARS: usize = 64;
+
 /// Sends backups to operators.
 #[derive(derive_new::new)]
 pub(crate) struct Backups {
@@ -288,7 +291,7 @@ fn own_objects(local_changes: &LocalChanges) -> Vec<LeftOutObject> {
     let rows = opened.map(|(name, opened)| LeftOutObject {
         object: name.object,
         class: opened.content.record.class,
-        label: opened.content.record.label().chars().take(limits::LEFT_OUT_LABEL_CHARS).collect(),
+        label: opened.content.record.label().chars().take(LEFT_OUT_LABEL_CHARS).collect(),
         is_member_only: opened
             .content
             .wrapped

@@ -15,6 +15,10 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OnceCell, watch};
 use tracing::info;
 
+/// How long a "not found" answer waits for the deletion to finish in a group with fencing: the longest lease,
+/// plus the time that a token may take, plus a margin.
+const DELETION_WAIT: Duration = Duration::from_secs(8);
+
 /// A member's contact with a quorum.
 #[derive(derive_new::new)]
 pub(crate) struct Quorum {
@@ -208,7 +212,7 @@ impl Quorum {
                 }
             }
         };
-        match tokio::time::timeout(limits::DELETION_WAIT, finished).await {
+        match tokio::time::timeout(DELETION_WAIT, finished).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(ApiError::new(FailureKind::Stopping, "this member is stopping")),
             Err(_) => {

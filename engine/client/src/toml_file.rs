@@ -2,11 +2,15 @@
 //! No error quotes a line, into which someone may have pasted a PIN or a private key.
 
 use keyraft_core::bounded_read;
-use keyraft_core::limits::{TOML_LIMIT_BYTES_PER_TABLE, TOML_LIMIT_BYTES_PER_TOKEN};
 use serde::de::DeserializeOwned;
 use std::io::{self, Read};
 use toml::de::{DeTable, DeValue};
 use toml_parser::lexer::TokenKind;
+
+/// A TOML file has at most one token for this many bytes of its limit. Its parser needs about 80 bytes for each.
+const TOML_LIMIT_BYTES_PER_TOKEN: usize = 8;
+/// The same for the tokens that can begin a table or an array. A table needs about 1 KiB.
+const TOML_LIMIT_BYTES_PER_TABLE: usize = 64;
 
 /// What is wrong with a line of a file.
 #[derive(Debug, thiserror::Error)]

@@ -1,4 +1,5 @@
-//! Every limit of the system in one place: queues, retries, buffers, timeouts and counts.
+//! The limits that several files share: queues, retries, buffers, timeouts and counts. One that a single file uses
+//! belongs in that file.
 
 mod approvals;
 mod audit;
@@ -42,16 +43,12 @@ pub const VOTERS_MAX: usize = 7;
 pub const ID_BLOCK_COUNT: u64 = 256;
 /// Reserved but unused object ids that are kept for one primary. Older ones expire.
 pub const RESERVED_IDS_MAX: usize = 1024;
-/// Key types that a member may announce.
-pub const MEMBER_KEY_TYPES_MAX: usize = 64;
 /// Mechanisms that a member may announce.
 pub const TOKEN_MECHANISMS_MAX: usize = 1024;
 /// Objects that one request may create (a key pair is two).
 pub const OBJECTS_PER_REQUEST_MAX: usize = 2;
 /// Objects that a batch creates together, such as those of one imported file. Their ids come from one block.
 pub const OBJECTS_PER_BATCH_MAX: usize = ID_BLOCK_COUNT as usize;
-/// Labels, ids and contents in the condition of a batch.
-pub const CONDITION_VALUES_MAX: usize = 8 * OBJECTS_PER_BATCH_MAX;
 /// How often a caller searches again because another one has just created an object with its names.
 pub const CONDITION_TRIES: usize = 32;
 /// Certificates that an import reads to find those of its key which lack CKA_PUBLIC_KEY_INFO.
@@ -66,10 +63,6 @@ pub const OUTCOMES_PER_CLIENT_MAX: usize = 1024;
 pub const APPLICATIONS_MAX: usize = 10_000;
 /// The records of clients in one answer. The longest record has less than 3 KiB.
 pub const CLIENT_RECORDS_PAGE_MAX: u16 = 1000;
-/// The revoked TLS keys that a group remembers.
-pub const RETIRED_TLS_KEYS_MAX: usize = 16_384;
-/// The labels of keys that have left their partitions, as far as a group remembers them.
-pub const RETIRED_LABELS_MAX: usize = 16_384;
 /// Length of an application's name, bytes.
 pub const APPLICATION_NAME_MAX_BYTES: usize = 64;
 /// Invitations that may be open at once.
@@ -81,18 +74,12 @@ pub const INVITE_LIFE_SECONDS: u64 = 3600;
 pub const DOMAIN_SECRET_MIN_BYTES: usize = 16;
 /// Maximum length of a cloning domain's secret, bytes.
 pub const DOMAIN_SECRET_MAX_BYTES: usize = 4096;
-/// Length of each of the first three messages of the cloning handshake, bytes.
-pub const HANDSHAKE_MESSAGE_MAX_BYTES: usize = 4096;
 /// A token key's SubjectPublicKeyInfo (RSA-3072 takes 422), bytes.
 pub const PUBLIC_KEY_MAX_BYTES: usize = 1024;
 /// SMK generations that exist at the same time.
 pub const GENERATIONS_MAX: usize = 16;
-/// Length of the encrypted delivery of the admission handshake, bytes.
-pub const DELIVERY_MAX_BYTES: usize = 32 * 1024;
 /// Addresses in one invitation.
 pub const INVITATION_ADDRESSES_MAX: usize = 8;
-/// Length of an invitation as text, bytes.
-pub const INVITATION_MAX_BYTES: usize = 4096;
 /// A certificate or an encrypted key of the group's CA, bytes.
 pub const CERTIFICATE_MAX_BYTES: usize = 2048;
 /// The validity of the certificates of members, applications and operators.
@@ -112,18 +99,8 @@ pub const ATTRIBUTE_MAX_BYTES: usize = 64 * 1024;
 pub const ATTRIBUTES_MAX: usize = 128;
 /// Objects in a group.
 pub const OBJECTS_MAX: usize = 2_500_000;
-/// Total length of all attribute values of all objects in a group, bytes.
-pub const OBJECTS_MAX_BYTES: usize = 1024 * 1024 * 1024;
-/// The initial quota of objects. One client cannot fill the group.
-pub const QUOTA_OBJECTS_DEFAULT: u64 = 200_000;
-/// The initial quota of bytes.
-pub const QUOTA_DEFAULT_BYTES: u64 = 800 * 1024 * 1024;
 /// Clients that have quotas of their own.
 pub const QUOTA_CLIENTS_MAX: usize = APPLICATIONS_MAX + GRANTED_USERS_MAX;
-/// A client that was idle may make the calls of this time at once.
-pub const QUOTA_BURST: Duration = Duration::from_secs(1);
-/// How long a call over its client's quota is delayed at most: half of an attempt.
-pub const QUOTA_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Length of a wrapped key, bytes (an RSA-8192 private key takes about 4,700).
 pub const WRAPPED_KEY_MAX_BYTES: usize = 16 * 1024;
 /// Length of an envelope, bytes.
@@ -144,16 +121,10 @@ pub const PARAMETER_MAX_BYTES: usize = 64 * 1024;
 pub const PSS_SALT_MAX_BYTES: u64 = 1024;
 /// The initialisation vector of AES-GCM, bytes.
 pub const GCM_IV_MAX_BYTES: usize = 128;
-/// The longest signature, bytes: SLH-DSA with a parameter set 256f (FIPS 205).
-pub const SIGNATURE_MAX_BYTES: usize = 49_856;
 /// The context of a signature (RFC 8032, FIPS 204, FIPS 205), bytes.
 pub const SIGNATURE_CONTEXT_MAX_BYTES: usize = 255;
 /// The other party's public point of an ECDH derivation, bytes (P-521 in DER takes 136).
 pub const PEER_POINT_MAX_BYTES: usize = 256;
-/// Shortest derived key, in bytes, whose value is hidden from its application. A shorter value can be
-/// guessed. Derivations of different lengths produce the same leading bytes, so a longer key could be guessed
-/// byte by byte from short readable ones.
-pub const DERIVED_HIDDEN_MIN_BYTES: u16 = 16;
 
 /// Random bytes that one call returns.
 pub const RANDOM_MAX_BYTES: usize = 64 * 1024;
@@ -168,16 +139,10 @@ pub const PIN_TRIES_ISOLATED_MAX: u32 = 3;
 pub const PIN_DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay of the answer to a wrong PIN.
 pub const PIN_DELAY_MAX: Duration = Duration::from_secs(3);
-/// PINs that a member hashes in parallel. Each hash needs its own memory.
-pub const PIN_HASHES_MAX: usize = 4;
 /// How long a member that lost its primary looks for a quorum before it answers logins and searches alone.
 pub const QUORUM_WAIT: Duration = Duration::from_secs(3);
-/// Parallel deletions while the virtual token is cleared.
-pub const CLEARING_DELETIONS_MAX: usize = 32;
 /// How often the login ticket of an active application is renewed.
 pub const TICKET_RENEWAL: Duration = Duration::from_secs(24 * 3600);
-/// The tickets whose proofs a member remembers having checked.
-pub const PROVED_TICKETS_MAX: usize = 1024;
 /// How long a renewal waits until its member knows the latest PIN: half of an attempt.
 pub const RENEWAL_WAIT: Duration = Duration::from_secs(1);
 /// Minimum length of a PIN, bytes.
@@ -188,9 +153,6 @@ pub const PIN_MAX_BYTES: usize = 255;
 pub const FIND_WAIT: Duration = Duration::from_secs(1);
 /// How often a client searches if it needs a confirmed result. Together, these searches wait for [`QUORUM_WAIT`].
 pub const SEARCH_TRIES: u128 = QUORUM_WAIT.as_millis().div_ceil(FIND_WAIT.as_millis());
-/// How long a "not found" answer waits for the deletion to finish in a group with fencing: the longest lease,
-/// plus the time that a token may take, plus a margin.
-pub const DELETION_WAIT: Duration = Duration::from_secs(8);
 /// How long a call waits for a member that has not yet applied what its application has already seen. After
 /// that, the next member is asked.
 pub const SEEN_WAIT: Duration = Duration::from_millis(200);
@@ -208,8 +170,6 @@ pub const SESSION_OBJECTS_MAX: usize = 1024;
 pub const ON_DEMAND_KEYS_DEFAULT: u16 = 64;
 /// The smallest such setting: C_WrapKey needs two keys at once.
 pub const ON_DEMAND_KEYS_MIN: u16 = 2;
-/// The largest one. An eviction looks at every key in the token.
-pub const ON_DEMAND_KEYS_MAX: u16 = 10_000;
 
 /// One frame on a connection including its header, bytes.
 pub const FRAME_MAX_BYTES: usize = 4 * 1024 * 1024;
@@ -223,14 +183,8 @@ pub const IN_FLIGHT_MAX: usize = 1024;
 pub const IN_FLIGHT_APPLICATION_MAX: usize = 3;
 /// File descriptors that a member wants. With fewer, it accepts fewer connections than the following limits say.
 pub const OPEN_FILES: u64 = 9216;
-/// With fewer file descriptors, a member does not start.
-pub const OPEN_FILES_MIN: u64 = 128;
 /// Time for a request to arrive at an HTTP or gRPC port, and for its answer to leave, before the connection counts as idle.
 pub const HTTP_IDLE_AFTER: Duration = Duration::from_millis(100);
-/// Open connections from members.
-pub const CONNECTIONS_MEMBERS_MAX: usize = 1024;
-/// Open connections from applications on each listener. They do not count against any other limit.
-pub const CONNECTIONS_APPLICATIONS_MAX: usize = 1024;
 /// Open connections from one user of this machine, or from one client certificate.
 pub const CONNECTIONS_EACH_APPLICATION_MAX: usize = 256;
 /// Open connections from operators: root and the member's own user, except for their requests to the virtual
@@ -240,15 +194,10 @@ pub const CONNECTIONS_OPERATORS_MAX: usize = 64 * 5;
 /// Open connections on one listener whose callers have not identified themselves yet. A new connection
 /// replaces the oldest one.
 pub const CONNECTIONS_UNIDENTIFIED_MAX: usize = 128;
-/// Open connections from unauthenticated callers, which may only join. A new connection replaces the oldest
-/// one.
-pub const CONNECTIONS_UNAUTHENTICATED_MAX: usize = 32;
 /// Open connections from unauthenticated callers at one address.
 pub const CONNECTIONS_EACH_UNAUTHENTICATED_MAX: usize = 8;
 /// Frames that wait to be written on one connection.
 pub const FRAME_QUEUE_MAX: usize = 64;
-/// Frames are collected up to this size before a write, bytes.
-pub const WRITE_BATCH_BYTES: usize = 64 * 1024;
 /// One chunk of a snapshot, bytes.
 pub const SNAPSHOT_CHUNK_MAX_BYTES: usize = 512 * 1024;
 /// The state in a snapshot (everything except envelopes), bytes.
@@ -264,22 +213,10 @@ pub const APPEND_MAX_BYTES: usize = 3 * 1024 * 1024;
 pub const APPEND: Duration = Duration::from_secs(1);
 /// Timeout of one snapshot chunk.
 pub const SNAPSHOT_CHUNK: Duration = Duration::from_secs(5);
-/// Timeout of the last snapshot chunk: the receiver has to write the snapshot to disk.
-pub const SNAPSHOT_INSTALL: Duration = Duration::from_secs(60);
-/// A partly received snapshot is dropped if the next chunk does not arrive within this time.
-pub const SNAPSHOT_IDLE: Duration = Duration::from_secs(30);
-/// Log entries that are applied and published in one step.
-pub const APPLY_ENTRIES_MAX: usize = 1024;
-/// Envelopes that are written in one step while entries are applied, bytes.
-pub const APPLY_CONTENTS_MAX_BYTES: usize = 4 * 1024 * 1024;
 /// Changed objects that are listed for the reconciler one by one. If there are more, it compares everything.
 pub const DIRTY_MAX: usize = 65_536;
 /// Entries that a learner may lag behind when it is promoted to voter.
 pub const PROMOTE_LAG_MAX_ENTRIES: u64 = 256;
-/// Timeout of a planned leadership transfer.
-pub const LEADER_TRANSFER: Duration = Duration::from_secs(2);
-/// How long a vote request of a designated successor waits for the leader's announcement of the transfer.
-pub const LEADER_TRANSFER_NOTICE: Duration = Duration::from_millis(50);
 /// How far ahead of a member's term a message may be. There cannot be this many elections in 20 years. Terms
 /// end at 2^64, so without this limit one forged message could use them up.
 pub const TERMS_BEHIND_MAX: u64 = 1 << 32;
@@ -292,29 +229,13 @@ pub const PROPOSAL_DELAY_MAX: Duration = Duration::from_millis(2);
 pub const EXPECTED_PROPOSAL_WAIT: Duration = Duration::from_millis(1);
 /// How long the leader waits for further entries that can tell the followers of a commit.
 pub const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(1);
-/// Objects that a member imports before their entries are committed.
-pub const UNCOMMITTED_OBJECTS_MAX: usize = 256;
 /// Applied entries between two snapshots, at least.
 pub const SNAPSHOT_EVERY_ENTRIES: u64 = 20_000;
-/// A snapshot contains all objects. So a large group waits for one entry per this number of objects, which keeps the cost
-/// per entry constant.
-pub const SNAPSHOT_OBJECTS_PER_ENTRY: u64 = 16;
-/// Applied entries that stay in the log after a snapshot, for members that lag slightly.
-pub const LOG_KEPT_ENTRIES: u64 = 5_000;
 
 /// Tasks that wait for a token's worker threads.
 pub const TOKEN_QUEUE_MAX: usize = 1024;
 /// Worker threads of one token. Each owns a session.
 pub const TOKEN_THREADS: usize = 4;
-/// A task may exceed its timeout by this factor while other tasks still return from the token. Some tokens
-/// process one call at a time, so the factor covers as many tasks as can be queued there.
-pub const TOKEN_TURNS_MAX: u32 = 8;
-/// Tasks that may start after an overdue task and return before it, until the token counts as hung.
-pub const TOKEN_OVERTAKEN_MAX: u32 = 64;
-
-/// Longest pause after an import, in which applications use the token undisturbed. The pause is made only
-/// while keys are in use, and never takes longer than the import did.
-pub const IMPORT_PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Timeout of one attempt of an operation at one member.
 pub const ATTEMPT: Duration = Duration::from_secs(2);
@@ -387,14 +308,8 @@ pub const MEMBER_HEARTBEAT: Duration = Duration::from_millis(300);
 pub const MEMBER_DEAD: Duration = Duration::from_millis(900);
 /// Objects that one task of the token's worker threads imports.
 pub const IMPORT_BATCH: usize = 64;
-/// Objects that the reconciler compares without a separate thread.
-pub const COMPARE_INLINE_MAX: usize = 256;
 /// Objects that the reconciler adds to the index under one lock.
 pub const INDEX_BATCH: usize = 256;
-/// From this number of objects on, it reads their envelopes on all processors.
-pub const INDEX_PARALLEL_MIN: usize = 4096;
-/// Entries that a member may lag behind and still be asked to enter the in-sync set.
-pub const ENTER_LAG_ENTRIES: u64 = 1_000;
 /// How long an operation that names a member waits for a token that was just opened. Shorter than any
 /// caller's attempt.
 pub const WARM_UP_WAIT: Duration = Duration::from_millis(600);
@@ -406,8 +321,6 @@ pub const JOINS_MAX: usize = 16;
 pub const REPLACED_PAUSE: Duration = Duration::from_millis(5);
 /// Attempts of a change that fail because other changes were committed first.
 pub const SUPERSEDED_TRIES: u32 = 8;
-/// Attempts to create a key while the SMK generation changes.
-pub const STALE_GENERATION_TRIES: u32 = 3;
 
 // Host configurations and operators.
 
@@ -425,8 +338,6 @@ pub const HOST_DEADLINE_MAX: Duration = CALLER_WAITS_MAX;
 pub const HOST_FAILBACK_DELAY_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// Former members whose places stay vacant. Beyond that, those of the earliest removal are dropped.
 pub const FORMER_MEMBERS_MAX: usize = 2 * MEMBERS_MAX;
-/// Places of one member that a sentence names.
-pub const PLACES_NAMED_MAX: usize = 8;
 /// Operators with a certificate.
 pub const REMOTE_OPERATORS_MAX: usize = 256;
 
@@ -443,8 +354,6 @@ pub const DIRECT_LIST_MAX_BYTES: usize = 16 * 1024 * 1024;
 
 // Diagnostics of a member.
 
-/// Operations of clients that a member remembers, for `explain`.
-pub const EXPLAIN_MAX: usize = 4096;
 /// Operations in one answer to `explain`.
 pub const EXPLAIN_ROWS_MAX: u32 = 1_000;
 /// Removed members that a member remembers for `status`.

@@ -16,6 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::{info, warn};
 
+/// How often a member asks the primary while an address moves to it or away from it.
+const ADDRESS_TAKEOVER_INTERVAL: Duration = Duration::from_millis(25);
+/// How often a holder announces its address, because neighbours may have missed the last announcement.
+const ADDRESS_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
+/// Pause after the kernel has refused an address twice. It doubles with each further failure.
+const ADDRESS_RETRY_MIN: Duration = Duration::from_secs(2);
+/// Maximum of that pause.
+const ADDRESS_RETRY_MAX: Duration = Duration::from_secs(60);
+
 /// What other members have reported about their addresses.
 pub type PeerStates = BTreeMap<MemberId, Vec<(IpAddr, AddressState)>>;
 
@@ -129,7 +138,7 @@ impl Holder {
                 }
             }
         }
-        if is_moving { limits::ADDRESS_TAKEOVER_INTERVAL } else { limits::LEASE_REQUEST_INTERVAL }
+        if is_moving { ADDRESS_TAKEOVER_INTERVAL } else { limits::LEASE_REQUEST_INTERVAL }
     }
 
     /// No primary has answered this round's request. True if [`Holder::decide_without_quorum`] is due.
@@ -244,7 +253,7 @@ impl Entry {
         let is_new = before != self.state(None, now);
         let mut result = self.host.hold(&self.address);
         if is_new || self.next_announcement <= now {
-            self.next_announcement = BootTime(now.0 + limits::ADDRESS_ANNOUNCE_INTERVAL);
+            self.next_announcement = BootTime(now.0 + ADDRESS_ANNOUNCE_INTERVAL);
             result = result.and_then(|()| self.host.announce(&self.address));
         }
         if let Err(error) = result {
@@ -268,7 +277,7 @@ impl Entry {
         self.release(&error.to_string());
         let pause = self.backoff.as_mut().map_or(Duration::ZERO, Pauses::next_pause);
         self.failure = Some((error.to_string(), BootTime(now.0 + pause)));
-        self.backoff.get_or_insert_with(|| Pauses::new(limits::ADDRESS_RETRY_MIN, limits::ADDRESS_RETRY_MAX));
+        self.backoff.get_or_insert_with(|| Pauses::new(ADDRESS_RETRY_MIN, ADDRESS_RETRY_MAX));
     }
 
     fn release(&mut self, reason: &str) {

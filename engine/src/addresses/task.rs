@@ -23,6 +23,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
 
+/// Timeout of a lease request. Slower answers could not renew a lease before the previous one ends.
+const ADDRESS_REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
+
 /// Why a member has not answered a request about addresses.
 enum NoAnswer {
     /// It does not accept the sender as a member.
@@ -134,7 +137,7 @@ impl AddressTask {
         let request =
             self.addresses.send_address_offers(primary, AddressLeaseRequest { term: known.term, offers });
         tokio::select! {
-            answer = timeout(limits::ADDRESS_REQUEST_TIMEOUT, request) => {
+            answer = timeout(ADDRESS_REQUEST_TIMEOUT, request) => {
                 answer.unwrap_or(Err(NoAnswer::Unavailable))
             }
             // The lease may end before the request to a lost primary does.
@@ -232,7 +235,7 @@ impl Addresses {
         request: MemberRequest,
     ) -> Result<MemberAnswer, NoAnswer> {
         let request = Request::Member(request);
-        match self.cx.links.call(member, Channel::Heartbeat, request, limits::ADDRESS_REQUEST_TIMEOUT).await {
+        match self.cx.links.call(member, Channel::Heartbeat, request, ADDRESS_REQUEST_TIMEOUT).await {
             Ok(Response::Member(answer)) => Ok(answer),
             Err(LinkError::Refused(_)) => Err(NoAnswer::Excluded),
             // The answer to a sender that is not in the member list, until its connection is closed.

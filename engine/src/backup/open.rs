@@ -5,7 +5,16 @@ use keyraft_core::domain::LogIndex;
 use keyraft_core::limits;
 use keyraft_protocol::BackupId;
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// Backups that one member sends at the same time. Another one replaces the oldest.
+const BACKUPS_OPEN_MAX: usize = 4;
+/// How long a member keeps the state of a backup that is not finished.
+const BACKUP_OPEN_TIME: Duration = Duration::from_secs(3600);
+/// How long a backup outlasts the connection of its reader, which may continue on another one.
+const BACKUP_RECONNECT_TIME: Duration = Duration::from_secs(10);
+/// A backup that nobody has read for this long is closed if an erasure waits for it.
+const BACKUP_STALLED_TIME: Duration = Duration::from_secs(30);
 
 /// Both lists have their oldest entry first.
 pub(super) struct OpenBackups<W> {
@@ -37,7 +46,7 @@ impl<W> Default for OpenBackups<W> {
 
 impl<W: Clone> OpenBackups<W> {
     pub fn open(&mut self, id: BackupId, writer: W, index: LogIndex, now: Instant) {
-        if self.own.len() >= limits::BACKUPS_OPEN_MAX {
+        if self.own.len() >= BACKUPS_OPEN_MAX {
             self.own.pop_front();
         }
         self.own.push_back(OpenBackup { id, writer, index, opened: now, last_read: now });
@@ -56,7 +65,7 @@ impl<W: Clone> OpenBackups<W> {
 
     pub fn note_reader(&mut self, id: BackupId, connection: ConnectionId) {
         self.readers.retain(|reader| reader.of != id);
-        if self.readers.len() >= limits::BACKUPS_OPEN_MAX * limits::MEMBERS_MAX {
+        if self.readers.len() >= BACKUPS_OPEN_MAX * limits::MEMBERS_MAX {
             self.readers.pop_front();
         }
         self.readers.push_back(Reader { of: id, connection, closed: None });
@@ -71,14 +80,12 @@ impl<W: Clone> OpenBackups<W> {
     /// Closes the backups that nobody will finish. Returns those whose connection has ended. A state before `erasure`
     /// holds that up.
     pub fn expire(&mut self, erasure: LogIndex, now: Instant) -> Vec<BackupId> {
-        let is_gone =
-            |reader: &&Reader| reader.closed.is_some_and(|at| now >= at + limits::BACKUP_RECONNECT_TIME);
+        let is_gone = |reader: &&Reader| reader.closed.is_some_and(|at| now >= at + BACKUP_RECONNECT_TIME);
         let abandoned = Vec::from_iter(self.readers.iter().filter(is_gone).map(|reader| reader.of));
         abandoned.iter().for_each(|id| self.close(*id));
         self.own.retain(|backup| {
-            let is_in_the_way =
-                backup.index < erasure && now >= backup.last_read + limits::BACKUP_STALLED_TIME;
-            !is_in_the_way && now < backup.opened + limits::BACKUP_OPEN_TIME
+            let is_in_the_way = backup.index < erasure && now >= backup.last_read + BACKUP_STALLED_TIME;
+            !is_in_the_way && now < backup.opened + BACKUP_OPEN_TIME
         });
         abandoned
     }
@@ -106,7 +113,7 @@ mod tests {
     #[test]
     fn backup_ends_with_the_last_connection_that_has_read_it() {
         let now = Clock.now();
-        let (mut backups, later) = (opened(now), now + limits::BACKUP_RECONNECT_TIME);
+        let (mut backups, later) = (opened(now), now + BACKUP_RECONNECT_TIME);
         backups.disconnect(ConnectionId(1), now);
         assert_eq!(backups.expire(LogIndex(0), now), []);
         backups.note_reader(ID, ConnectionId(2));
@@ -124,7 +131,7 @@ mod tests {
             backups.expire(LogIndex(erasure), now + time);
             backups.read(ID, now).is_some()
         };
-        assert!(survives(5, limits::BACKUP_STALLED_TIME) && survives(6, limits::BACKUP_STALLED_TIME / 2));
-        assert!(!survives(6, limits::BACKUP_STALLED_TIME) && !survives(5, limits::BACKUP_OPEN_TIME));
+        assert!(survives(5, BACKUP_STALLED_TIME) && survives(6, BACKUP_STALLED_TIME / 2));
+        assert!(!survives(6, BACKUP_STALLED_TIME) && !survives(5, BACKUP_OPEN_TIME));
     }
 }

@@ -15,7 +15,11 @@ use keyraft_protocol::{ApiError, ApiResult, FailureKind, Hello, OtherEpoch};
 use keyraft_state::State;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use tracing::warn;
+
+/// How long the status names a member of another epoch after it was last seen.
+const OTHER_EPOCH_LIFETIME: Duration = Duration::from_secs(20);
 
 impl Diagnostics {
     /// The suspended applications, and the suspended users of this member's socket.
@@ -36,7 +40,7 @@ impl Diagnostics {
     /// The members of other epochs that were seen lately.
     pub fn other_epochs(&self) -> Vec<OtherEpoch> {
         let (mut seen, now) = (self.other_epochs.lock(), self.cx.clock.now());
-        seen.retain(|_, at| now < *at + limits::OTHER_EPOCH_LIFETIME);
+        seen.retain(|_, at| now < *at + OTHER_EPOCH_LIFETIME);
         seen.keys().cloned().collect()
     }
 

@@ -20,7 +20,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tracing::error;
+
+/// Pause between two rounds in which a process introduces itself to the members that have not reached it.
+const INTRODUCTION_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout of an introduction, during which the receiver may try several addresses.
+const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A member, and an address at which it may be.
 type Target = (MemberId, String);
@@ -86,7 +92,7 @@ impl Processes {
         let own = self.discovery.own.read().describe();
         let is_known = || self.address_of(member).as_deref() == Some(address);
         let request = Request::Process(ProcessRequest::Introduce(own.clone()));
-        let call = self.cx.links.call_at(member, address, request, limits::INTRODUCTION_TIMEOUT);
+        let call = self.cx.links.call_at(member, address, request, INTRODUCTION_TIMEOUT);
         // If both have moved, each waits for silence at the other's old address. They do so at the same time.
         let check = async {
             if own.is_copy || is_known() {
@@ -184,7 +190,7 @@ impl Processes {
         // Old addresses are often silent, so no call waits for another.
         let mut calls: FuturesUnordered<_> = called.iter().cloned().map(introduce).collect();
         let mut own_check = pin!(self.check_own_addresses(listed).fuse());
-        let mut tick = pin!(next_tick(limits::INTRODUCTION_INTERVAL));
+        let mut tick = pin!(next_tick(INTRODUCTION_INTERVAL));
         loop {
             tokio::select! {
                 biased;
@@ -197,7 +203,7 @@ impl Processes {
                     heard.extend(answer.map(|addresses| (target.0, addresses)));
                 }
                 () = &mut tick => {
-                    tick.set(next_tick(limits::INTRODUCTION_INTERVAL));
+                    tick.set(next_tick(INTRODUCTION_INTERVAL));
                     self.update_machine_address();
                     let members = self.known_members();
                     heard.retain(|member, _| members.contains(member));

@@ -39,7 +39,6 @@ use crate::context::Context;
 use keyraft_core::atomic_file;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::domain::MemberId;
-use keyraft_core::limits::ADDRESS_FILE_MAX_BYTES;
 use keyraft_protocol::Roster;
 use parking_lot::{Mutex, RwLock};
 use peer_rosters::PeerRosters;
@@ -49,6 +48,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
+/// The size of the files with addresses in a data directory, bytes.
+const ADDRESS_FILE_MAX_BYTES: usize = 64 * 1024;
 const COPY_FILE: &str = "refused-copy";
 const ADDRESSES_FILE: &str = "member-addresses";
 

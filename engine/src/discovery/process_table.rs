@@ -1,10 +1,15 @@
 //! The accepted process of each other member, and the copies that call. Pure.
 
 use keyraft_core::domain::MemberId;
-use keyraft_core::limits::{COPIES_MAX, COPY_REPORTED_FOR, MOVE_SILENCE};
+use keyraft_core::limits::COPIES_MAX;
 use keyraft_protocol::{MemberProcess, ProcessVerdict};
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// A member's address must be silent for this long before a process at another one is accepted as the member.
+const MOVE_SILENCE: Duration = Duration::from_secs(3);
+/// A copy is reported for this long after its last introduction.
+const COPY_REPORTED_FOR: Duration = Duration::from_secs(10);
 
 /// What was found at a member's address.
 #[derive(Clone, Debug, PartialEq, Eq)]

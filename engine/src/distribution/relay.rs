@@ -19,6 +19,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
+/// A call that a member relays, bytes. The rest of a frame is for its header.
+const RELAYED_CALL_MAX_BYTES: usize = limits::FRAME_MAX_BYTES - 64;
+
 /// Reaches members of the group, including this one.
 #[derive(derive_new::new)]
 pub(super) struct PeerIo {
@@ -103,8 +106,8 @@ impl Distributor {
             return AttemptResult::done(self.execute_relayed(call).await.map_err(CallError::Failed));
         }
         // The connection would refuse it too, but that would count against the member.
-        if !codec::encoded_len(&call).is_ok_and(|bytes| bytes <= limits::RELAYED_CALL_MAX_BYTES) {
-            let text = format!("the call has more than {} bytes", limits::RELAYED_CALL_MAX_BYTES);
+        if !codec::encoded_len(&call).is_ok_and(|bytes| bytes <= RELAYED_CALL_MAX_BYTES) {
+            let text = format!("the call has more than {} bytes", RELAYED_CALL_MAX_BYTES);
             return AttemptResult::done(Err(ApiError::new(FailureKind::BadRequest, text).into()));
         }
         let response =

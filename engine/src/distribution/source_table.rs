@@ -12,6 +12,10 @@ use keyraft_protocol::{SourceBatch, SourceEntry};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+/// How often an entry that is in use is sent to the other members again.
+const PICKUP_REFRESH: Duration = Duration::from_secs(60);
+/// What a member sends for session pickup to all others together, bytes per second.
+const PICKUP_BYTES_PER_SECOND: usize = 1_000_000;
 /// The unit of the times in a [`SourceEntry`].
 const TENTH: Duration = Duration::from_millis(100);
 /// A client's hash and the number of its entries in a batch.
@@ -77,7 +81,7 @@ impl SourceTable {
             }
         };
         // An entry in use is sent again from time to time, because its copies would end otherwise.
-        let recent = kept.and_then(|entry| entry.change).filter(|(_, at)| now < *at + limits::PICKUP_REFRESH);
+        let recent = kept.and_then(|entry| entry.change).filter(|(_, at)| now < *at + PICKUP_REFRESH);
         let change = recent.unwrap_or_else(|| {
             self.next_change += 1;
             (self.next_change - 1, now)
@@ -146,7 +150,7 @@ impl SourceTable {
                 let is_kept = |(known_use, known): &(Instant, Entry)| match known.change {
                     // Behind a load balancer, two members that get calls of one source would replace each
                     // other's entries for ever.
-                    Some(_) => *known_use + limits::PICKUP_REFRESH > used,
+                    Some(_) => *known_use + PICKUP_REFRESH > used,
                     None => *known_use > used,
                 };
                 if !self.entries.get(&source.client, source.process, now).is_some_and(is_kept) {
@@ -193,7 +197,7 @@ impl PickupCursor {
 
 /// The size of the entries that each of the other members may get with one heartbeat.
 pub fn batch_bytes_max(other_members: usize) -> usize {
-    let per_heartbeat = limits::PICKUP_BYTES_PER_SECOND as f64 * limits::MEMBER_HEARTBEAT.as_secs_f64();
+    let per_heartbeat = PICKUP_BYTES_PER_SECOND as f64 * limits::MEMBER_HEARTBEAT.as_secs_f64();
     // A tenth is left for frames, TLS and TCP.
     ((per_heartbeat * 0.9) as usize / other_members.max(1)).min(limits::PICKUP_BATCH_MAX_BYTES)
 }

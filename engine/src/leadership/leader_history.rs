@@ -13,6 +13,13 @@ use keyraft_core::limits;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+/// How long no leadership is transferred to a member that lost it. Doubles with each further loss.
+const LOST_LEAD_PAUSE: Duration = Duration::from_secs(60);
+/// Maximum of these pauses. A member that has led for this long starts with the shortest one again.
+const LOST_LEAD_PAUSE_MAX: Duration = Duration::from_secs(16 * 60);
+/// Leader changes that a member remembers.
+const LEADER_CHANGES_MAX: usize = 1_000;
+
 /// The leaders that a member has seen since its start.
 #[derive(Clone, Debug, Default)]
 pub struct LeaderHistory {
@@ -41,7 +48,7 @@ struct LeadershipLosses {
 impl LeadershipLosses {
     fn pause(&self) -> Duration {
         let doublings = self.count.saturating_sub(1).min(31);
-        limits::LOST_LEAD_PAUSE.saturating_mul(1 << doublings).min(limits::LOST_LEAD_PAUSE_MAX)
+        LOST_LEAD_PAUSE.saturating_mul(1 << doublings).min(LOST_LEAD_PAUSE_MAX)
     }
 }
 
@@ -59,7 +66,7 @@ impl LeaderHistory {
         let since = if leader == before.leader { before.since } else { now };
         self.last = Some(LeaderTerm { leader, term, since });
         if leader != before.leader {
-            if self.changes.len() == limits::LEADER_CHANGES_MAX {
+            if self.changes.len() == LEADER_CHANGES_MAX {
                 self.changes.pop_front();
             }
             self.changes.push_back(now);
@@ -76,7 +83,7 @@ impl LeaderHistory {
     }
 
     fn note_loss(&mut self, member: MemberId, led: Duration, now: Instant) {
-        let earlier = self.losses.get(&member).filter(|_| led < limits::LOST_LEAD_PAUSE_MAX);
+        let earlier = self.losses.get(&member).filter(|_| led < LOST_LEAD_PAUSE_MAX);
         let count = earlier.map_or(0, |losses| losses.count).saturating_add(1);
         self.losses.insert(member, LeadershipLosses { count, last: now });
     }
@@ -131,7 +138,7 @@ mod tests {
     #[test]
     fn each_lost_leadership_doubles_the_pause_up_to_a_limit() {
         let (mut history, mut now, mut term) = (LeaderHistory::default(), Clock.now(), 0);
-        let mut pause = limits::LOST_LEAD_PAUSE;
+        let mut pause = LOST_LEAD_PAUSE;
         for _ in 0..12 {
             for leader in [SLOW, OTHER] {
                 // The other member transfers the leadership, and the slow one loses it.
@@ -144,13 +151,13 @@ mod tests {
             assert!(history.must_pause(SLOW, lost + pause - Duration::from_millis(1)));
             assert!(!history.must_pause(SLOW, lost + pause));
             assert!(!history.must_pause(OTHER, now), "a transfer does not count as a loss");
-            pause = (pause * 2).min(limits::LOST_LEAD_PAUSE_MAX);
+            pause = (pause * 2).min(LOST_LEAD_PAUSE_MAX);
         }
         // It is the leader for a long time: the next loss counts as the first.
         history.note(SLOW, term + 1, Some(LeaderTransfer { term, to: SLOW }), now);
-        now += limits::LOST_LEAD_PAUSE_MAX;
+        now += LOST_LEAD_PAUSE_MAX;
         history.note(OTHER, term + 2, None, now);
-        assert!(!history.must_pause(SLOW, now + limits::LOST_LEAD_PAUSE));
+        assert!(!history.must_pause(SLOW, now + LOST_LEAD_PAUSE));
         history.retain(|member| member != SLOW);
         assert!(!history.must_pause(SLOW, now));
     }

@@ -4,7 +4,10 @@
 
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// Pause between two leadership transfers that a primary starts by itself.
+const LEADER_TRANSFER_PAUSE: Duration = Duration::from_secs(30);
 
 /// What a primary remembers about the candidates. Reset when it is elected.
 #[derive(Clone, Debug)]
@@ -49,7 +52,7 @@ impl TransferPolicy {
             _ => now,
         };
         self.rival = Some((best, better_since));
-        let pause = if view.fit { limits::LEADER_TRANSFER_PAUSE } else { limits::HEALTH_CHECK_INTERVAL };
+        let pause = if view.fit { LEADER_TRANSFER_PAUSE } else { limits::HEALTH_CHECK_INTERVAL };
         if self.last_transfer.is_some_and(|at| since(at) < pause) {
             return None;
         }
@@ -104,7 +107,7 @@ mod tests {
         assert_eq!(policy.decide(view(OTHER), now), Some(OTHER));
         // The transfer failed: it is not repeated at once.
         assert_eq!(policy.decide(view(OTHER), now + limits::LEADER_TRANSFER_STEADY), None);
-        assert_eq!(policy.decide(view(OTHER), now + limits::LEADER_TRANSFER_PAUSE), Some(OTHER));
+        assert_eq!(policy.decide(view(OTHER), now + LEADER_TRANSFER_PAUSE), Some(OTHER));
     }
 
     #[test]
@@ -117,9 +120,6 @@ mod tests {
         assert_eq!(policy.decide(unfit, now), None);
         assert_eq!(policy.decide(unfit, now + limits::HEALTH_CHECK_INTERVAL), Some(OTHER));
         // There is no other candidate.
-        assert_eq!(
-            policy.decide(LeadershipView { best: None, ..unfit }, now + limits::LEADER_TRANSFER_PAUSE),
-            None
-        );
+        assert_eq!(policy.decide(LeadershipView { best: None, ..unfit }, now + LEADER_TRANSFER_PAUSE), None);
     }
 }

@@ -82,6 +82,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tracing::warn;
 
+/// PINs that a member hashes in parallel. Each hash needs its own memory.
+const PIN_HASHES_MAX: usize = 4;
+
 type Client = (Principal, PinId);
 
 /// The attempts of one client are checked one after another, because simultaneous correct ones must not lock
@@ -135,7 +138,7 @@ impl Default for Attempts {
     fn default() -> Self {
         Self {
             locks: Mutex::default(),
-            hashing: Semaphore::new(limits::PIN_HASHES_MAX),
+            hashing: Semaphore::new(PIN_HASHES_MAX),
             cached_pins: Mutex::default(),
             uncounted: Mutex::default(),
             isolated: Mutex::default(),

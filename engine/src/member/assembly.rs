@@ -35,11 +35,13 @@ use crate::scrub::Scrubber;
 use crate::serving::Serving;
 use crate::transport::KmipCertificate;
 use keyraft_client::tls::OwnCertificate;
-use keyraft_core::limits;
 use keyraft_state::State;
 use keyraft_token::Token;
 use std::sync::Arc;
 use tokio::sync::mpsc;
+
+/// Full comparisons that wait for a member's reconciler.
+const COMPARISONS_MAX: usize = 8;
 
 /// What a member has opened and checked before it runs.
 pub(super) struct Parts {
@@ -76,7 +78,7 @@ pub(super) fn assemble(
         ..
     } = parts;
     let index = Arc::new(ObjectIndex::default());
-    let (comparisons, comparison_requests) = mpsc::channel(limits::COMPARISONS_MAX);
+    let (comparisons, comparison_requests) = mpsc::channel(COMPARISONS_MAX);
     let node_health =
         NodeHealth::new(config.dir.clone(), config.monitored_interfaces.clone(), cx.clock.now());
     let shared_socket = (!config.socket_users.is_empty()).then(|| config.socket.clone());

@@ -5,12 +5,14 @@ use crate::context::{Context, ticks};
 use keyraft_core::atomic_file::{self, AtomicFileError};
 use keyraft_core::domain::{ClusterEpoch, MemberId};
 use keyraft_core::events::Event;
-use keyraft_core::limits::{self, CONFLICT_FILE_MAX_BYTES};
+use keyraft_core::limits;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tracing::{error, info};
 
+/// The size of the file that records a conflict in a data directory, bytes.
+const CONFLICT_FILE_MAX_BYTES: usize = 64;
 const FILE: &str = "history-conflict";
 
 /// The epoch, this member, and the primary with the other history.

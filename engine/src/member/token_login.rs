@@ -12,6 +12,9 @@ use keyraft_token::{Pin, PinKeyDevice, Token, TokenConfig, TokenError};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
+/// The number of refused PINs that a member remembers.
+const REFUSED_PINS_MAX: usize = 32;
+
 /// The record in the data directory.
 pub const REFUSED_PINS_FILE: &str = "refused-pins";
 const FILE_MAX_BYTES: usize = 4096;
@@ -131,7 +134,7 @@ impl PinAttempt {
             Ok(_) if !self.refused.is_empty() => drop(std::fs::remove_file(&self.path)),
             Err(TokenError::WrongPin) => {
                 self.refused.insert(0, self.digest());
-                self.refused.truncate(limits::REFUSED_PINS_MAX);
+                self.refused.truncate(REFUSED_PINS_MAX);
                 if let Err(error) = atomic_file::write(&self.path, &self.refused, FILE_MAX_BYTES) {
                     tracing::warn!(
                         code = Event::RefusedPinNotRecorded.code(), %error,

@@ -12,6 +12,12 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use tracing::{debug, error, warn};
 
+/// After this time, a member reports an erasure that it cannot complete.
+const ERASE_OVERDUE: Duration = Duration::from_secs(10);
+/// How often a member rewrites its files for expired and evicted objects.
+const ERASE_EXPIRED_INTERVAL: Duration = Duration::from_secs(3600);
+/// The shortest time between two such rewrites for purged objects. Each also drops the log.
+const ERASE_PURGED_INTERVAL: Duration = Duration::from_secs(60);
 /// After an erasure for a locked key, the next one waits this many times as long as it took.
 const PAUSE_FACTOR: u32 = 10;
 
@@ -47,7 +53,7 @@ pub(super) async fn erase_unused_envelopes(cx: Arc<Context>) {
             Ok(false) => "a backup or another member still reads an earlier state: let that end".into(),
             Err(error) => error.to_string(),
         };
-        if cx.clock.now().saturating_duration_since(due) >= limits::ERASE_OVERDUE {
+        if cx.clock.now().saturating_duration_since(due) >= ERASE_OVERDUE {
             report_postponed_erasure(&cx, &why);
         }
         match result {
@@ -89,14 +95,10 @@ impl ErasureSchedule {
 
     fn record(&mut self, marks: Marks, start: Instant, end: Instant) {
         let pause: Duration =
-            (end.saturating_duration_since(start) * PAUSE_FACTOR).min(limits::ERASE_PURGED_INTERVAL);
+            (end.saturating_duration_since(start) * PAUSE_FACTOR).min(ERASE_PURGED_INTERVAL);
         let after =
             |kind: usize, pause| (marks[kind] > self.erased).then_some(end + pause).or(self.next[kind]);
-        self.next = [
-            after(0, pause),
-            after(1, limits::ERASE_PURGED_INTERVAL),
-            Some(end + limits::ERASE_EXPIRED_INTERVAL),
-        ];
+        self.next = [after(0, pause), after(1, ERASE_PURGED_INTERVAL), Some(end + ERASE_EXPIRED_INTERVAL)];
         self.erased = last(marks);
     }
 }
@@ -113,7 +115,7 @@ mod tests {
             assert!(schedule.is_due(first, now));
             schedule.record(first, now, now);
         }
-        let times = [now, now + limits::ERASE_PURGED_INTERVAL, now + limits::ERASE_EXPIRED_INTERVAL];
+        let times = [now, now + ERASE_PURGED_INTERVAL, now + ERASE_EXPIRED_INTERVAL];
         let due = |marks: [u64; 3]| times.map(|at| schedule.is_due(marks.map(LogIndex), at));
         assert_eq!(due([0, 2, 1]), [false; 3]);
         assert_eq!(due([3, 3, 1]), [true; 3]);

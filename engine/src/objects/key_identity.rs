@@ -19,7 +19,11 @@ use keyraft_state::Phase;
 use keyraft_token::{Token, clear_secret, fingerprint_without_token};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use subtle::ConstantTimeEq;
+
+/// After this time, a member answers with the fingerprints that it has computed so far.
+const FINGERPRINTS_TIME: Duration = Duration::from_millis(250);
 
 /// Tells keys apart by their content.
 #[derive(derive_new::new)]
@@ -41,7 +45,7 @@ impl Identities {
         if objects.len() > limits::FINGERPRINTS_PER_REQUEST_MAX {
             return Err(ApiError::new(FailureKind::BadRequest, "too many objects are named in one request"));
         }
-        let (mut fingerprints, end) = (Vec::new(), self.cx.clock.now() + limits::FINGERPRINTS_TIME);
+        let (mut fingerprints, end) = (Vec::new(), self.cx.clock.now() + FINGERPRINTS_TIME);
         for object in objects {
             fingerprints.push(self.fingerprint(partition, *object).await?);
             if self.cx.clock.now() >= end {

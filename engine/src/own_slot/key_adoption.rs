@@ -22,6 +22,9 @@ use keyraft_token::ForeignRecord;
 use std::collections::BTreeSet;
 use tracing::info;
 
+/// Objects that one `key adopt` looks at. Their list fits into one frame.
+const ADOPTED_OBJECTS_MAX: usize = 50_000;
+
 impl OwnSlot {
     pub async fn execute_key_adoption(&self, request: KeyAdoptionRequest) -> ApiResult<Answer> {
         // A repeated request waits for the first one, and then finds its object in the group.
@@ -40,8 +43,8 @@ impl OwnSlot {
         let names: BTreeSet<Fingerprint> = found.iter().map(|(object, _)| object.name).collect();
         self.remove_references(|name| !names.contains(&name)).await?;
         found.retain(|(_, other)| label.as_ref().is_none_or(|label| label.as_bytes() == other));
-        if found.len() > limits::ADOPTED_OBJECTS_MAX {
-            let max = limits::ADOPTED_OBJECTS_MAX;
+        if found.len() > ADOPTED_OBJECTS_MAX {
+            let max = ADOPTED_OBJECTS_MAX;
             let text = format!("the token has more than {max} objects to adopt: select some with --label");
             return Err(ApiError::new(FailureKind::Refused, text));
         }

@@ -13,8 +13,12 @@ use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Command, State, SyncState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
+
+/// How long an operator waits for members that answer, but have not stored a revocation yet.
+const FINALITY_WAIT: Duration = Duration::from_secs(5);
 
 /// While it exists, a member is not readmitted to the in-sync set.
 pub(super) struct Leaving<'a>(&'a Primary);
@@ -135,7 +139,7 @@ impl Primary {
             let may_confirm = |member: &MemberId| {
                 *member == self.cx.me || self.is_heard(*member) || state.is_fenced(*member)
             };
-            if now.saturating_duration_since(start) >= limits::FINALITY_WAIT
+            if now.saturating_duration_since(start) >= FINALITY_WAIT
                 || !(self.is_new() || lacking.iter().any(may_confirm))
             {
                 let named = |member| (member, state.machine_name(member).unwrap_or_default().to_string());

@@ -2,10 +2,12 @@
 
 use super::member_reports::{LastReport, MemberReports, is_recent};
 use keyraft_core::domain::MemberId;
-use keyraft_core::limits;
 use keyraft_protocol::TokenHealth;
 use keyraft_state::{Command, Member, State};
 use std::time::{Duration, Instant};
+
+/// Entries that a member may lag behind and still be asked to enter the in-sync set.
+const ENTER_LAG_ENTRIES: u64 = 1_000;
 
 /// Readmits a member that is not in sync, or counts a failed attempt because it could not be reached.
 pub(super) fn readmit_to_in_sync_set(
@@ -35,6 +37,6 @@ pub(super) fn readmit_to_in_sync_set(
     // The first attempt and an operator's request are not delayed.
     let due = due || member.rejoin_attempts.tries == 0 || member.rejoin_attempts.requested;
     let lag = state.applied().0.saturating_sub(report.reached.0);
-    let fit = lag <= limits::ENTER_LAG_ENTRIES && !reports.needs_vote(id) && !state.lacks_clones(id);
+    let fit = lag <= ENTER_LAG_ENTRIES && !reports.needs_vote(id) && !state.lacks_clones(id);
     (due && fit && !reports.not_compared.contains(&id)).then_some(Command::EnterInSync { member: id })
 }

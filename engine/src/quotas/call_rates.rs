@@ -1,9 +1,11 @@
 //! Limits the calls per second of each client with the generic cell rate algorithm, a form of token bucket. Pure.
 
 use keyraft_core::domain::Principal;
-use keyraft_core::limits::QUOTA_BURST;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+
+/// A client that was idle may make the calls of this time at once.
+const QUOTA_BURST: Duration = Duration::from_secs(1);
 
 /// For each client: when its calls so far would end if it had made them at exactly its rate.
 #[derive(Default)]

@@ -10,7 +10,6 @@ use crate::telemetry::LogThrottle;
 use call_rates::CallRates;
 use keyraft_core::domain::{Name, PartitionId, Principal, QuotaUsage, Resource, UNLIMITED};
 use keyraft_core::events::Event;
-use keyraft_core::limits;
 use keyraft_policy::Caller;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, FailureKind, QuotaRow, Request, SlotCall,
@@ -19,7 +18,11 @@ use keyraft_state::{Author, NewObject, Rejection};
 use parking_lot::Mutex;
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 use tracing::warn;
+
+/// How long a call over its client's quota is delayed at most: half of an attempt.
+const QUOTA_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The name under which a caller's quotas are kept. None for callers that have none.
 fn client_of(caller: &Caller) -> Option<Principal> {
@@ -97,7 +100,7 @@ impl Quotas {
         command: &str,
         request: &mut ClientRequest,
     ) -> ApiResult<()> {
-        let delay_max = limits::QUOTA_DELAY_MAX.min(request.time_left());
+        let delay_max = QUOTA_DELAY_MAX.min(request.time_left());
         let cost = if let ClientRequest::Slot(call) = request { call.request.cost() } else { 1 };
         let delay = self.rates.lock().schedule_call(client, quota, cost, self.cx.clock.now(), delay_max);
         if delay.is_some_and(|delay| delay.is_zero()) {

@@ -17,6 +17,9 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// From this number of objects on, the reconciler reads their envelopes on all processors.
+const INDEX_PARALLEL_MIN: usize = 4096;
+
 /// What is compared: the replicated state, and this member's copies of it.
 pub struct Replica {
     pub me: MemberId,
@@ -103,7 +106,7 @@ impl Replica {
         let (batches, failures) = (Mutex::new(objects.chunks(limits::INDEX_BATCH)), Mutex::new(Vec::new()));
         let next_batch = || batches.lock().next();
         let work = || std::iter::from_fn(next_batch).for_each(|batch| self.index_batch(batch, &failures));
-        if objects.len() < limits::INDEX_PARALLEL_MIN {
+        if objects.len() < INDEX_PARALLEL_MIN {
             work();
             return failures.into_inner();
         }

@@ -27,6 +27,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+/// Objects that the reconciler compares without a separate thread.
+const COMPARE_INLINE_MAX: usize = 256;
+/// Failed imports after which a key counts as refused, if the token returns an error code that a broken
+/// device returns too.
+const REFUSALS_MIN: u32 = 3;
+
 /// Sends reports to the primary. A lost report is harmless, because the next one contains everything again.
 pub trait Reporter: Send + Sync + 'static {
     /// Sends the latest report. Never blocks.
@@ -198,10 +204,7 @@ impl Reconciler {
     /// Takes the existing keys that the token keeps refusing out of the backlog, so that later rounds do no work for them.
     fn stop_retrying_refusals(&self, failed: &BTreeSet<ObjectId>, backlog: &mut Backlog) {
         let take = |id: &ObjectId| {
-            backlog
-                .reconcile_failures
-                .get(id)
-                .filter(|row| row.refused && row.tries >= limits::REFUSALS_MIN)?;
+            backlog.reconcile_failures.get(id).filter(|row| row.refused && row.tries >= REFUSALS_MIN)?;
             self.replica
                 .state
                 .read(|state| state.object(*id).filter(|row| row.phase == Phase::Active).map(drop))?;
@@ -244,7 +247,7 @@ impl Reconciler {
 
     async fn compare(&self, scope: Scope) -> Differences {
         let confirmed = *self.confirmed.borrow();
-        if !scope.all && scope.objects.len() <= limits::COMPARE_INLINE_MAX {
+        if !scope.all && scope.objects.len() <= COMPARE_INLINE_MAX {
             return self.replica.compare(scope, confirmed);
         }
         self.on_thread(move |replica| replica.compare(scope, confirmed)).await
@@ -257,7 +260,7 @@ impl Reconciler {
         scanned: LogIndex,
         is_importing: bool,
     ) -> Vec<(ObjectId, NotIndexed)> {
-        let not_indexed = match objects.len() <= limits::COMPARE_INLINE_MAX {
+        let not_indexed = match objects.len() <= COMPARE_INLINE_MAX {
             true => self.replica.update_index(&objects, is_importing),
             false => self.on_thread(move |replica| replica.update_index(&objects, is_importing)).await,
         };
@@ -400,7 +403,7 @@ impl Reconciler {
                 let tries = backlog.reconcile_failures.get(&object).map_or(0, |failure| failure.tries) + 1;
                 // A single error code of this kind may be a temporary problem of the device, and the key may
                 // even have been imported.
-                let is_certain = !error.is_ambiguous() || tries >= limits::REFUSALS_MIN;
+                let is_certain = !error.is_ambiguous() || tries >= REFUSALS_MIN;
                 let refused = is_certain && error.cause() == TokenErrorCause::Refused;
                 self.record_failure(backlog, object, error.to_string(), refused);
             }

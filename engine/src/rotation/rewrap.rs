@@ -12,7 +12,13 @@ use keyraft_core::limits;
 use keyraft_policy::key_owner;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, RotationAnswer, RotationRequest};
 use keyraft_state::{RotationChange, State};
+use std::time::Duration;
 use tracing::info;
+
+/// A batch is proposed once its envelopes have this length, bytes.
+const REWRAP_BATCH_BYTES: usize = 256 * 1024;
+/// The pause after a batch, in which the token and the log only serve applications.
+const REWRAP_PAUSE: Duration = Duration::from_millis(10);
 
 /// The key of an object, if the SMK protects it.
 pub(super) fn smk_wrapped_key(content: &EnvelopeContent) -> Option<&WrappedKey> {
@@ -106,7 +112,7 @@ impl Rotation {
         while !remaining.is_empty() && self.cx.leads() {
             let (mut batch, mut bytes) = (Vec::new(), 0);
             for _ in 0..limits::REWRAP_BATCH {
-                let Some(old) = remaining.pop_if(|_| bytes < limits::REWRAP_BATCH_BYTES) else { break };
+                let Some(old) = remaining.pop_if(|_| bytes < REWRAP_BATCH_BYTES) else { break };
                 if !self.cx.state.read(|state| state.has_content(old)) {
                     continue;
                 }
@@ -130,7 +136,7 @@ impl Rotation {
                 self.propose_rotation(RotationChange::Rewrap(batch)).await?;
                 failpoints::point("rotation.batch_committed").await;
             }
-            tokio::time::sleep(limits::REWRAP_PAUSE).await;
+            tokio::time::sleep(REWRAP_PAUSE).await;
         }
         result
     }

@@ -36,8 +36,11 @@ use ledger::Ledger;
 use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
+/// How long a member waits for the end of a scrub before it answers with the progress.
+const SCRUB_WAIT: Duration = Duration::from_secs(1);
 /// The file in the data directory that keeps the [`Ledger`] across restarts.
 const FILE: &str = "scrub";
 
@@ -119,7 +122,7 @@ impl Scrubber {
         }
         let find = || self.reports.last(usize::MAX, |(last, _)| *last >= number).into_iter().next();
         let mut reported = self.reported.subscribe();
-        let _ = tokio::time::timeout(limits::SCRUB_WAIT, reported.wait_for(|()| find().is_some())).await;
+        let _ = tokio::time::timeout(SCRUB_WAIT, reported.wait_for(|()| find().is_some())).await;
         Ok(match find() {
             Some((_, report)) => ScrubAnswer::Ended(Box::new(report)),
             None => ScrubAnswer::Running(self.status().running.unwrap_or_default()),

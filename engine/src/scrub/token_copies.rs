@@ -10,6 +10,9 @@ use keyraft_state::Phase;
 use keyraft_token::{CopyVerdict, TokenError, TokenErrorCause};
 use tokio::sync::oneshot;
 
+/// How often a key is compared before an error of a healthy token counts.
+const SCRUB_TRIES: u32 = 3;
+
 /// What was done for a key.
 pub(super) enum KeyOutcome {
     Compared,
@@ -42,7 +45,7 @@ impl Scrubber {
             match self.compare_and_replace(name, content, &mut problem).await {
                 // The token lacks a locked SMK, or the key is not cloned for it yet. `status` says both.
                 Err(error) if error.cause() == TokenErrorCause::Missing => break Ok(KeyOutcome::NotInToken),
-                Err(_) if tries < limits::SCRUB_TRIES => tokio::time::sleep(limits::RETRY_PAUSE).await,
+                Err(_) if tries < SCRUB_TRIES => tokio::time::sleep(limits::RETRY_PAUSE).await,
                 result => break result,
             }
         };

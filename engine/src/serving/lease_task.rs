@@ -9,7 +9,11 @@ use keyraft_protocol::{
     ApiError, ApiResult, Channel, FailureKind, MemberAnswer, MemberRequest, Request, Response,
 };
 use std::sync::Arc;
+use std::time::Duration;
 use tracing::{debug, info, warn};
+
+/// Timeout of one lease request.
+const LEASE_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Serving {
     /// Refuses operations that need a lease while this member has none. It is fast, because it is called
@@ -42,11 +46,10 @@ impl Serving {
         let applied = self.cx.state.read(|state| state.applied());
         let granted = if leader == self.cx.me {
             let granted = self.primary.grant(self.cx.me, applied, fenced_since);
-            matches!(tokio::time::timeout(limits::LEASE_REQUEST_TIMEOUT, granted).await, Ok(Ok(())))
+            matches!(tokio::time::timeout(LEASE_REQUEST_TIMEOUT, granted).await, Ok(Ok(())))
         } else {
             let request = Request::Member(MemberRequest::Lease { applied, fenced_since });
-            let answer =
-                self.cx.links.call(leader, Channel::Heartbeat, request, limits::LEASE_REQUEST_TIMEOUT).await;
+            let answer = self.cx.links.call(leader, Channel::Heartbeat, request, LEASE_REQUEST_TIMEOUT).await;
             matches!(answer, Ok(Response::Member(MemberAnswer::Acknowledged)))
         };
         if granted {

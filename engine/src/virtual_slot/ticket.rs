@@ -8,13 +8,15 @@
 
 use super::pin::{PinError, PinKey, PinVerifier, with_partition};
 use crate::envelope::EnvelopeKeys;
+use keyraft_core::codec;
 use keyraft_core::domain::{ClusterEpoch, Generation, PartitionId, Principal};
-use keyraft_core::{codec, limits};
 use keyraft_protocol::{PinMark, PinProof, Ticket};
 use keyraft_state::{Pin, PinHash};
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
+/// The tickets whose proofs a member remembers having checked.
+const PROVED_TICKETS_MAX: usize = 1024;
 const TICKET_INFO: &[u8] = b"keyraft ticket";
 
 /// Why a ticket is not accepted.
@@ -49,7 +51,7 @@ pub struct ProvedTickets(Vec<Mutex<Option<(PartitionId, PinHash, Ticket)>>>);
 
 impl Default for ProvedTickets {
     fn default() -> Self {
-        Self((0..limits::PROVED_TICKETS_MAX).map(|_| Mutex::default()).collect())
+        Self((0..PROVED_TICKETS_MAX).map(|_| Mutex::default()).collect())
     }
 }
 
@@ -91,7 +93,7 @@ pub fn check(
         return is_issued.then_some(()).ok_or(TicketError::UnknownPin);
     }
     let hash = current.hash.as_ref().ok_or(TicketError::OldPin)?;
-    let entry = &proved.0[ticket.client.nonce as usize % limits::PROVED_TICKETS_MAX];
+    let entry = &proved.0[ticket.client.nonce as usize % PROVED_TICKETS_MAX];
     // The secret is compared first, and in constant time.
     if let Some((of, known_hash, known)) = &*entry.lock()
         && known.pin.is_some_and(|known| known.masked_key.ct_eq(&proof.masked_key).into())

@@ -9,10 +9,14 @@ use imbl::OrdMap;
 use keyraft_core::domain::{
     Feature, Fingerprint, LabelDigest, LogIndex, ObjectId, PartitionId, Retired, Revoked,
 };
-use keyraft_core::limits::{OBJECTS_PER_PARTITION_CHANGE_MAX, RETIRED_LABELS_MAX, RETIRED_TLS_KEYS_MAX};
+use keyraft_core::limits::OBJECTS_PER_PARTITION_CHANGE_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// The revoked TLS keys that a group remembers.
+const RETIRED_TLS_KEYS_MAX: usize = 16_384;
+/// The labels of keys that have left their partitions, as far as a group remembers them.
+const RETIRED_LABELS_MAX: usize = 16_384;
 /// A full list loses this many of its oldest rows at once, so that it is rarely searched for them.
 const EVICTED_AT_ONCE: usize = 256;
 

@@ -20,6 +20,9 @@ use keyraft_core::limits;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// A token that has failed its health check for this long, with any error, is opened anew once it answers.
+const TOKEN_FAILURE_MAX: Duration = Duration::from_secs(10);
+
 pub(super) type Result<T, E = TokenError> = std::result::Result<T, E>;
 pub(super) type CallResult<T> = Result<T, Fault>;
 
@@ -466,7 +469,7 @@ impl TokenError {
 
     /// How long health checks may fail with this error until the token is opened anew.
     pub fn reopen_after(&self) -> Duration {
-        if self.is_login_lost() { limits::LOGIN_LOST_MAX } else { limits::TOKEN_FAILURE_MAX }
+        if self.is_login_lost() { limits::LOGIN_LOST_MAX } else { TOKEN_FAILURE_MAX }
     }
 
     /// True if the error may mean that the token has lost an object, and not only that the object is

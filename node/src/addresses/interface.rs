@@ -1,7 +1,6 @@
 //! Network interfaces and their addresses.
 
 use keyraft_core::domain::VirtualAddress;
-use keyraft_core::limits::ADDRESS_LIFETIME_SECONDS;
 use netlink_bindings::rt_addr::{IfaCacheinfo, IfaFlags, Ifaddrmsg, Request};
 use netlink_socket2::NetlinkSocket;
 use pnet_datalink::NetworkInterface;
@@ -9,6 +8,9 @@ use rustix::io::Errno;
 use rustix::net::AddressFamily;
 use std::io;
 use std::net::IpAddr;
+
+/// How long an address stays on its interface after the last renewal, seconds.
+const ADDRESS_LIFETIME_SECONDS: u32 = 2;
 
 /// An address on an interface of this machine.
 struct Assigned {

@@ -1,7 +1,7 @@
 //! The types of values in the configuration file. Each refuses what is invalid while serde reads it, and its `title` says
 //! what is valid. The errors here have no text, because [`super::schema`] words them without the value.
 
-use keyraft_core::limits::{INTERFACES_MAX, KMIP_NAMES_MAX, ON_DEMAND_KEYS_MAX, ON_DEMAND_KEYS_MIN};
+use keyraft_core::limits::ON_DEMAND_KEYS_MIN;
 use keyraft_engine::transport::pki::kmip::is_host_name;
 use keyraft_token::{Adaptation, TokenSettings};
 use schemars::JsonSchema;
@@ -9,6 +9,13 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 use std::collections::BTreeSet;
 use std::time::Duration;
+
+/// The largest `on_demand_keys`. An eviction looks at every key in the token.
+const ON_DEMAND_KEYS_MAX: u16 = 10_000;
+/// Network interfaces that a member may monitor.
+const INTERFACES_MAX: usize = 32;
+/// Host names in `kmip_names`.
+const KMIP_NAMES_MAX: usize = 64;
 
 /// A text or a path that is not blank.
 #[derive(Clone, Deserialize, JsonSchema, PartialEq)]

@@ -6,14 +6,18 @@ use crate::slot::Slot;
 use crate::slot::object::Object;
 use keyraft_client::domain::{Mechanism, UseKind};
 use keyraft_client::health::CallClass;
-use keyraft_client::limits::{STREAM_CLOSE_WAIT, STREAM_PART_BYTES};
+use keyraft_client::limits::STREAM_PART_BYTES;
 use keyraft_client::protocol::{SlotCall, SlotName, SlotRequest, StreamStep};
 use keyraft_client::run_blocking;
 use keyraft_client::session::CallResult;
 use keyraft_client::stream::{SendStep, Stream};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 use zeroize::Zeroizing;
+
+/// How long the module tries to tell a member that a stream has ended.
+const STREAM_CLOSE_WAIT: Duration = Duration::from_millis(500);
 
 /// Dropping it frees the stream at its member.
 pub(crate) struct MemberStream {

@@ -2,8 +2,14 @@
 //! retries do not overload a slow group. Retries after the loss of a member are free, because a dead member
 //! does no work.
 
-use keyraft_core::limits;
 use std::time::Instant;
+
+/// Retries at healthy members that are always allowed, per second.
+const RETRIES_PER_SECOND: f64 = 10.0;
+/// Additional retries for each call.
+const RETRIES_PER_CALL: f64 = 0.2;
+/// Maximum number of retries that can accumulate.
+const RETRY_BUDGET_MAX: f64 = 100.0;
 
 /// The remaining retries.
 #[derive(Clone, Debug)]
@@ -15,19 +21,19 @@ pub struct RetryBudget {
 impl RetryBudget {
     /// A full budget.
     pub fn new(now: Instant) -> Self {
-        Self { tries: limits::RETRY_BUDGET_MAX, at: now }
+        Self { tries: RETRY_BUDGET_MAX, at: now }
     }
 
     /// Adds the share of one call.
     pub fn deposit(&mut self) {
-        self.add(limits::RETRIES_PER_CALL);
+        self.add(RETRIES_PER_CALL);
     }
 
     /// Takes one retry. False if none is left.
     pub fn take(&mut self, now: Instant) -> bool {
         let elapsed = now.saturating_duration_since(self.at).as_secs_f64();
         self.at = now;
-        self.add(elapsed * limits::RETRIES_PER_SECOND);
+        self.add(elapsed * RETRIES_PER_SECOND);
         if self.tries < 1.0 {
             return false;
         }
@@ -36,7 +42,7 @@ impl RetryBudget {
     }
 
     fn add(&mut self, tries: f64) {
-        self.tries = (self.tries + tries).min(limits::RETRY_BUDGET_MAX);
+        self.tries = (self.tries + tries).min(RETRY_BUDGET_MAX);
     }
 }
 
@@ -66,6 +72,6 @@ mod tests {
         let mut budget = RetryBudget::new(start);
         let later = start + Duration::from_secs(3600);
         let taken = (0..1000).filter(|_| budget.take(later)).count();
-        assert_eq!(taken as f64, limits::RETRY_BUDGET_MAX);
+        assert_eq!(taken as f64, RETRY_BUDGET_MAX);
     }
 }

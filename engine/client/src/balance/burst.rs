@@ -2,9 +2,11 @@
 //! a moment, because its thread still polls the connection, and that of any other member has to be woken.
 
 use crate::health::{Call, Class};
-use keyraft_core::limits::{BURST_MAX, SPIN_MAX};
-use std::time::Instant;
+use keyraft_core::limits::SPIN_MAX;
+use std::time::{Duration, Instant};
 
+/// How long the calls of a single busy caller stay at one member, whose thread is then still awake.
+const BURST_MAX: Duration = Duration::from_millis(5);
 /// A shorter series is spread call by call, which also gives every member a response time.
 const BURST_AFTER_CALLS: u32 = 256;
 

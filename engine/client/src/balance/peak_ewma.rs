@@ -2,8 +2,11 @@
 //! it decay. Without answers it decays towards the usual time of the other members, so that a single slow
 //! answer does not exclude a member for long.
 
-use keyraft_core::limits;
 use std::time::{Duration, Instant};
+
+/// Time constant of the response time estimate: after this time, a measurement has lost two thirds of its
+/// weight.
+const ESTIMATE_DECAY: Duration = Duration::from_secs(10);
 
 /// The estimate for one member and one class.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +49,7 @@ fn since(at: Instant, now: Instant) -> Duration {
 
 /// Exponential decay from one value to a lower one.
 fn decayed(from: f64, to: f64, after: Duration) -> f64 {
-    to + (from - to) * (-after.as_secs_f64() / limits::ESTIMATE_DECAY.as_secs_f64()).exp()
+    to + (from - to) * (-after.as_secs_f64() / ESTIMATE_DECAY.as_secs_f64()).exp()
 }
 
 /// The lower median, or 0 for an empty list.

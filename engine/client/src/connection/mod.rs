@@ -41,6 +41,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use wait::{DeadlineStream, Deadlines};
 
+/// A connection that has just brought an answer is not tested before the next call. A member that ends within this time
+/// counts as lost during that call, as it would a moment later.
+const KNOWN_OPEN: Duration = Duration::from_micros(500);
+
 #[derive(Clone, Debug, derive_more::Display)]
 pub enum MemberAddress {
     /// A socket on this machine.
@@ -202,8 +206,9 @@ impl Connection {
         self.socket().is_owned()
             && match self.frames.stream() {
                 Stream::Local(_) => true,
-                Stream::Remote(remote) => remote
-                    .is_open(self.answered.take().is_some_and(|at| Clock.now() < at + limits::KNOWN_OPEN)),
+                Stream::Remote(remote) => {
+                    remote.is_open(self.answered.take().is_some_and(|at| Clock.now() < at + KNOWN_OPEN))
+                }
             }
     }
 

@@ -17,6 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
+/// Pause between the starts of two fetches of the topology, if the first brought nothing new.
+const TOPOLOGY_FETCH_INTERVAL: Duration = Duration::from_secs(2);
+/// How often an application that uses only one member tells it so.
+const FIXED_MEMBER_REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The servers of a client over time.
 pub(super) struct CurrentServers<I> {
     /// Those in the client's own configuration, which are used without a host configuration.
@@ -79,7 +84,7 @@ impl<I: Io> CurrentServers<I> {
     /// there may be new ones.
     pub fn reload(&self) -> bool {
         self.current.load().listed.is_some()
-            && is_due(&self.last_reload, limits::TOPOLOGY_FETCH_INTERVAL)
+            && is_due(&self.last_reload, TOPOLOGY_FETCH_INTERVAL)
             && (self.install_cached() || self.add_members_of_files().is_some())
     }
 
@@ -109,7 +114,7 @@ impl<I: Io> CurrentServers<I> {
     pub async fn report_fixed_member(&self, limit: Duration) {
         if let Some(member) = self.current.load().only_member
             && !self.get().selector.has_other_healthy(member)
-            && is_due(&self.last_report, limits::FIXED_MEMBER_REPORT_INTERVAL)
+            && is_due(&self.last_report, FIXED_MEMBER_REPORT_INTERVAL)
         {
             let limit = limit.min(limits::TOPOLOGY_FETCH);
             let mut report =
@@ -168,7 +173,7 @@ impl<I: Io> CurrentServers<I> {
     /// None if another fetch has started recently.
     fn begin_fetch(&self, subscription: &Subscription, limit: Duration) -> Option<PendingCall> {
         let (now, mut last_fetch) = (Clock.now(), self.last_fetch.lock());
-        if limit.is_zero() || last_fetch.is_some_and(|last| now < last + limits::TOPOLOGY_FETCH_INTERVAL) {
+        if limit.is_zero() || last_fetch.is_some_and(|last| now < last + TOPOLOGY_FETCH_INTERVAL) {
             return None;
         }
         *last_fetch = Some(now);

@@ -16,6 +16,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// How long a call that has failed at all usable members waits for the greeting of one that only the group lists.
+const LISTED_GREETING_WAIT: Duration = Duration::from_millis(50);
+
 /// A list of servers, with their connections and their health.
 pub(super) struct Servers<I> {
     pub io: Arc<I>,
@@ -186,10 +189,7 @@ impl<I: Io> Servers<I> {
     ) -> Option<usize> {
         match available.pop_front() {
             Some(member) => Some(member),
-            None => {
-                Box::pin(self.next_greeting(unreached, Clock.now() + limits::LISTED_GREETING_WAIT, call))
-                    .await
-            }
+            None => Box::pin(self.next_greeting(unreached, Clock.now() + LISTED_GREETING_WAIT, call)).await,
         }
     }
 

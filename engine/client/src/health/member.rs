@@ -8,6 +8,9 @@ use keyraft_core::limits;
 use keyraft_protocol::ListedState;
 use std::time::{Duration, Instant};
 
+/// A readmitted member that stays healthy for this long is ejected for the shortest time again.
+const EJECTION_RESET: Duration = Duration::from_secs(60);
+
 /// Why a member is not used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EjectionCause {
@@ -320,7 +323,7 @@ impl MemberHealth {
             }
             State::Admitted { since } => {
                 let was_stable =
-                    since.is_none_or(|since| now.saturating_duration_since(since) >= limits::EJECTION_RESET);
+                    since.is_none_or(|since| now.saturating_duration_since(since) >= EJECTION_RESET);
                 if was_stable {
                     self.ejections = 0;
                 }

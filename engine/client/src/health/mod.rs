@@ -23,6 +23,9 @@ pub use tracker::HealthTracker;
 use keyraft_core::limits;
 use std::time::{Duration, Instant};
 
+/// Missed heartbeats after which a member counts as dead.
+const HEARTBEATS_LOST: u32 = 3;
+
 /// The kind of work that a call causes at a token. Calls in progress and response times are tracked
 /// separately for each class, so that long calls are spread over the members and are only compared with each
 /// other.
@@ -115,7 +118,7 @@ pub enum Probe {
 }
 
 /// Silence after which a member counts as dead, with the default heartbeat.
-pub const DEAD_AFTER: Duration = dead_after(limits::MEMBER_HEARTBEAT, limits::HEARTBEATS_LOST);
+pub const DEAD_AFTER: Duration = dead_after(limits::MEMBER_HEARTBEAT, HEARTBEATS_LOST);
 
 /// Silence after which a member counts as dead.
 pub const fn dead_after(heartbeat: Duration, lost_threshold: u32) -> Duration {

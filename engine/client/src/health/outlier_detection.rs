@@ -2,8 +2,14 @@
 
 use super::{Call, Class};
 use keyraft_core::limits;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+/// Consecutive slow answers after which a member is ejected.
+const SLOW_ANSWERS: u32 = 3;
+/// An answer is slow if it takes this many times the usual response time of the other members,
+const SLOW_FACTOR: f64 = 3.0;
+/// and at least this much longer.
+const SLOW_MARGIN: Duration = Duration::from_millis(5);
 /// Weight of one answer in the average.
 const WEIGHT: f64 = 0.1;
 
@@ -50,10 +56,10 @@ enum Comparison {
 
 fn compare(times: Times, others: Times) -> Comparison {
     let is_above =
-        |value: f64, average: f64, factor: f64| value > average * factor + limits::SLOW_MARGIN.as_secs_f64();
-    let slow_per_call = is_above(times.per_call, others.per_call, limits::SLOW_FACTOR);
-    let slow_in_total = is_above(times.total, others.total, limits::SLOW_FACTOR);
-    let half_as_slow_in_total = is_above(times.total, others.total, limits::SLOW_FACTOR / 2.0);
+        |value: f64, average: f64, factor: f64| value > average * factor + SLOW_MARGIN.as_secs_f64();
+    let slow_per_call = is_above(times.per_call, others.per_call, SLOW_FACTOR);
+    let slow_in_total = is_above(times.total, others.total, SLOW_FACTOR);
+    let half_as_slow_in_total = is_above(times.total, others.total, SLOW_FACTOR / 2.0);
     match (slow_per_call, slow_in_total, half_as_slow_in_total) {
         (_, true, _) | (true, _, true) => Comparison::Slow,
         (true, false, false) => Comparison::Undecided,
@@ -95,7 +101,7 @@ impl ResponseTimes {
             }
         }
         self.slow_streak.is_some_and(|slow_streak| {
-            slow_streak.count >= limits::SLOW_ANSWERS
+            slow_streak.count >= SLOW_ANSWERS
                 && now.saturating_duration_since(slow_streak.first) >= limits::SLOW_SPAN
         })
     }

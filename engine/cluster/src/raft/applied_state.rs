@@ -3,7 +3,7 @@
 use super::data_journal::{DataEntry, DataJournal};
 use super::uncommitted::{Uncommitted, UncommittedObject};
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId};
-use keyraft_core::limits::{DIRTY_MAX, VALUE_RECONCILE_DELAY};
+use keyraft_core::limits::DIRTY_MAX;
 use keyraft_state::raft::LogId;
 use keyraft_state::store::{Checkpoint, Store};
 use keyraft_state::{DataChange, NewObject, State};
@@ -11,7 +11,11 @@ use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Notify, watch};
+
+/// How long written data objects are collected for the reconciler, unless a request needs the index of objects.
+const VALUE_RECONCILE_DELAY: Duration = Duration::from_millis(10);
 
 /// The replicated state as this member has applied it. A reader sees a consistent state between two steps,
 /// and finds the envelope of every object in it.

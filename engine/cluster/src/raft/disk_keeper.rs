@@ -18,8 +18,12 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+
+/// How often a member without writes checks whether it can free space, and the pause after it could not.
+const DISK_RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(derive_new::new)]
 pub(super) struct DiskKeeper {
@@ -173,14 +177,14 @@ impl Consensus {
         // Simulated stores have no disk.
         while keeper.store.disk_use().is_some() {
             tokio::select! {
-                () = next_tick(limits::DISK_RECLAIM_INTERVAL) => {}
+                () = next_tick(DISK_RECLAIM_INTERVAL) => {}
                 _ = requests.wait_for(|is_requested| *is_requested) => {}
             }
             if not_before <= Some(Instant::now()) {
                 let result = self.reclaim_if_due(&mut has_erased).await;
                 if !matches!(result, Ok(true)) {
                     tracing::debug!(?result, "disk space is freed later");
-                    not_before = Some(Instant::now() + limits::DISK_RECLAIM_INTERVAL);
+                    not_before = Some(Instant::now() + DISK_RECLAIM_INTERVAL);
                 }
             }
             keeper.is_reclaiming.send_if_modified(std::mem::take);

@@ -7,8 +7,11 @@
 
 use super::node::Consensus;
 use keyraft_core::domain::MemberId;
-use keyraft_core::limits::{FAST_ELECTION_PAUSE, FAST_ELECTION_TRIES};
+use keyraft_core::limits::FAST_ELECTION_PAUSE;
 use tokio::time::{Instant, sleep_until, timeout};
+
+/// Candidacies of one member after the primary's process has ended. After that, only Raft's own timers apply.
+const FAST_ELECTION_TRIES: u32 = 12;
 
 impl Consensus {
     /// Starts an election once the lease of this leader has expired and `delay` has passed, unless the

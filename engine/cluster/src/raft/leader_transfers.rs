@@ -3,10 +3,13 @@
 //! any time.
 
 use keyraft_core::domain::MemberId;
-use keyraft_core::limits::LEADER_TRANSFER_NOTICE;
 use keyraft_state::raft::Vote;
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
+
+/// How long a vote request of a designated successor waits for the leader's announcement of the transfer.
+const LEADER_TRANSFER_NOTICE: Duration = Duration::from_millis(50);
 
 /// A leadership transfer that a leader requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

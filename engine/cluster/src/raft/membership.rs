@@ -3,14 +3,18 @@
 use super::ConsensusError;
 use super::node::{Consensus, write_error};
 use keyraft_core::domain::MemberId;
-use keyraft_core::limits::{LEADER_TRANSFER, PROMOTE_LAG_MAX_ENTRIES, VOTERS_MAX};
+use keyraft_core::limits::{PROMOTE_LAG_MAX_ENTRIES, VOTERS_MAX};
 use keyraft_state::raft::{LogId, Membership, TypeConfig};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, EmptyNode, RaftMetrics, RaftState};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
+
+/// Timeout of a planned leadership transfer.
+const LEADER_TRANSFER: Duration = Duration::from_secs(2);
 
 type Change = ChangeMembers<u64, EmptyNode>;
 

@@ -14,8 +14,7 @@ use futures::stream::{BoxStream, Stream, StreamExt};
 use keyraft_core::codec::CodecError;
 use keyraft_core::domain::{ContentKey, Envelope, MemberId, ObjectId};
 use keyraft_core::limits::{
-    APPEND, APPEND_MAX_BYTES, COMMIT_NOTICE_DELAY, HISTORY_COMPARISONS_MAX, SNAPSHOT_CHUNK,
-    SNAPSHOT_CHUNK_MAX_BYTES,
+    APPEND, APPEND_MAX_BYTES, COMMIT_NOTICE_DELAY, SNAPSHOT_CHUNK, SNAPSHOT_CHUNK_MAX_BYTES,
 };
 use keyraft_core::mutant;
 use keyraft_core::mutant::Mutant;
@@ -34,6 +33,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+
+/// Attempts of a Raft request whose receiver first wants its history to be compared.
+const HISTORY_COMPARISONS_MAX: usize = 3;
 
 /// Connections to other members. Each call ends within its deadline, whatever the other side does.
 pub trait RaftTransport: Send + Sync + 'static {

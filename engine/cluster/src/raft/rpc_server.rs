@@ -17,8 +17,7 @@ use keyraft_core::codec;
 use keyraft_core::domain::{ContentKey, Envelope, Feature, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits::{
-    DISK_EXHAUSTED_BYTES, DISK_SPARE_BYTES, ENVELOPE_MAX_BYTES, SNAPSHOT_IDLE, SNAPSHOT_STATE_MAX_BYTES,
-    TERMS_BEHIND_MAX,
+    DISK_EXHAUSTED_BYTES, DISK_SPARE_BYTES, ENVELOPE_MAX_BYTES, SNAPSHOT_STATE_MAX_BYTES, TERMS_BEHIND_MAX,
 };
 use keyraft_protocol::RaftCall;
 use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote, command_of};
@@ -34,6 +33,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::error;
+
+/// A partly received snapshot is dropped if the next chunk does not arrive within this time.
+const SNAPSHOT_IDLE: Duration = Duration::from_secs(30);
 
 type MyRaft = Raft<TypeConfig, StateMachine>;
 

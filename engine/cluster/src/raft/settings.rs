@@ -6,6 +6,11 @@ use keyraft_core::time_format::millis;
 use openraft::{Config, SnapshotPolicy};
 use std::time::Duration;
 
+/// Timeout of the last snapshot chunk: the receiver has to write the snapshot to disk.
+const SNAPSHOT_INSTALL: Duration = Duration::from_secs(60);
+/// Applied entries that stay in the log after a snapshot, for members that lag slightly.
+const LOG_KEPT_ENTRIES: u64 = 5_000;
+
 /// The times that determine how fast a failed leader is replaced. A follower waits for `election_max`, then
 /// for another random time between `election_min` and `election_max`. So a new candidate appears after at
 /// most about twice `election_max`.
@@ -76,9 +81,9 @@ pub(super) fn config(timings: Timings) -> Result<Config, ConsensusError> {
         // The network code limits the bytes as well.
         max_payload_entries: limits::APPEND_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(limits::SNAPSHOT_EVERY_ENTRIES),
-        max_in_snapshot_log_to_keep: limits::LOG_KEPT_ENTRIES,
-        replication_lag_threshold: limits::SNAPSHOT_EVERY_ENTRIES + limits::LOG_KEPT_ENTRIES,
-        install_snapshot_timeout: millis(limits::SNAPSHOT_INSTALL),
+        max_in_snapshot_log_to_keep: LOG_KEPT_ENTRIES,
+        replication_lag_threshold: limits::SNAPSHOT_EVERY_ENTRIES + LOG_KEPT_ENTRIES,
+        install_snapshot_timeout: millis(SNAPSHOT_INSTALL),
         // The connections have their own backoff. This one must not delay a member that is back.
         backoff: Some("10ms 20ms ...200ms".into()),
         api_channel_size: Some(limits::RAFT_QUEUE_MAX),

@@ -8,9 +8,7 @@ use futures::{Stream, StreamExt};
 use keyraft_core::codec::CodecError;
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex};
 use keyraft_core::events::Event;
-use keyraft_core::limits::{
-    APPLY_CONTENTS_MAX_BYTES, APPLY_ENTRIES_MAX, SNAPSHOT_EVERY_ENTRIES, SNAPSHOT_OBJECTS_PER_ENTRY,
-};
+use keyraft_core::limits::SNAPSHOT_EVERY_ENTRIES;
 use keyraft_state::raft::{LogId, Membership, TypeConfig, is_routine};
 use keyraft_state::store::{Checkpoint, is_disk_full};
 use keyraft_state::{CommandResult, EntryDigest};
@@ -19,6 +17,14 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use std::io;
 use std::sync::Arc;
+
+/// Log entries that are applied and published in one step.
+const APPLY_ENTRIES_MAX: usize = 1024;
+/// Envelopes that are written in one step while entries are applied, bytes.
+const APPLY_CONTENTS_MAX_BYTES: usize = 4 * 1024 * 1024;
+/// A snapshot contains all objects. So a large group waits for one entry per this number of objects, which keeps the cost
+/// per entry constant.
+const SNAPSHOT_OBJECTS_PER_ENTRY: u64 = 16;
 
 /// A snapshot: the state, and access to the envelopes that it refers to, which are protected as long as it
 /// exists.

@@ -4,10 +4,12 @@
 //! This is safe because an object id is proposed only once, and because no object is used before it is finalized.
 
 use keyraft_core::domain::{ContentKey, Envelope, ObjectId};
-use keyraft_core::limits::UNCOMMITTED_OBJECTS_MAX;
 use keyraft_state::NewObject;
 use keyraft_state::raft::LogId;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Objects that a member imports before their entries are committed.
+const UNCOMMITTED_OBJECTS_MAX: usize = 256;
 
 /// An object whose entry is not applied yet.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,6 +8,16 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
+/// With fewer file descriptors, a member does not start.
+const OPEN_FILES_MIN: u64 = 128;
+/// Open connections from members.
+const CONNECTIONS_MEMBERS_MAX: usize = 1024;
+/// Open connections from applications on each listener. They do not count against any other limit.
+const CONNECTIONS_APPLICATIONS_MAX: usize = 1024;
+/// Open connections from unauthenticated callers, which may only join. A new connection replaces the oldest
+/// one.
+const CONNECTIONS_UNAUTHENTICATED_MAX: usize = 32;
+
 /// The limits of connections for each kind of caller.
 pub(super) struct CallerLimits {
     /// Callers that have not identified themselves yet.
@@ -36,10 +46,9 @@ impl CallerLimits {
         let shared_limit = |total| limit(total, total);
         let unidentified = shared_limit(limits::CONNECTIONS_UNIDENTIFIED_MAX);
         let unauthenticated =
-            limit(limits::CONNECTIONS_UNAUTHENTICATED_MAX, limits::CONNECTIONS_EACH_UNAUTHENTICATED_MAX);
-        let members = shared_limit(limits::CONNECTIONS_MEMBERS_MAX);
-        let applications =
-            limit(limits::CONNECTIONS_APPLICATIONS_MAX, limits::CONNECTIONS_EACH_APPLICATION_MAX);
+            limit(CONNECTIONS_UNAUTHENTICATED_MAX, limits::CONNECTIONS_EACH_UNAUTHENTICATED_MAX);
+        let members = shared_limit(CONNECTIONS_MEMBERS_MAX);
+        let applications = limit(CONNECTIONS_APPLICATIONS_MAX, limits::CONNECTIONS_EACH_APPLICATION_MAX);
         let operators = shared_limit(limits::CONNECTIONS_OPERATORS_MAX);
         // Each port needs one more, for the connection to which another one gives way.
         let further = match ports {
@@ -54,7 +63,7 @@ impl CallerLimits {
 
 /// An error if the process has too few file descriptors for a member. Logs if they lower the limits.
 pub fn check_open_files() -> io::Result<()> {
-    let (open_files, needed, wanted) = (open_files_limit(), limits::OPEN_FILES_MIN, limits::OPEN_FILES);
+    let (open_files, needed, wanted) = (open_files_limit(), OPEN_FILES_MIN, limits::OPEN_FILES);
     if open_files < needed {
         return Err(io::Error::other(format!(
             "this process may open only {open_files} files. A member needs {needed}, and wants {wanted}: raise the \
@@ -87,7 +96,7 @@ mod tests {
 
     #[test]
     fn all_ports_together_leave_a_third_of_the_descriptors() {
-        for open_files in (limits::OPEN_FILES_MIN..=limits::OPEN_FILES).step_by(64) {
+        for open_files in (OPEN_FILES_MIN..=limits::OPEN_FILES).step_by(64) {
             let of = |ports| CallerLimits::new(ports, open_files).descriptors.available_permits();
             let monitors =
                 Shares { total: limits::MONITORS_MAX, each: limits::MONITORS_MAX }.within(open_files);

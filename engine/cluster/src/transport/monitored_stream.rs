@@ -16,6 +16,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
+/// Frames are collected up to this size before a write, bytes.
+const WRITE_BATCH_BYTES: usize = 64 * 1024;
 /// Memory for a body is allocated in steps of this size as its bytes arrive, bytes.
 const READ_STEP_BYTES: usize = 64 * 1024;
 
@@ -103,12 +105,12 @@ pub(super) async fn write<W: AsyncWrite + Unpin>(
     mut writer: W,
     mut queue: mpsc::Receiver<Frame>,
 ) -> io::Result<()> {
-    let mut batch = Zeroizing::new(Vec::with_capacity(2 * limits::WRITE_BATCH_BYTES));
+    let mut batch = Zeroizing::new(Vec::with_capacity(2 * WRITE_BATCH_BYTES));
     while let Some(mut first) = queue.recv().await {
         batch.clear();
         batch.extend_from_slice(&first);
         wipe(&mut first);
-        while batch.len() < limits::WRITE_BATCH_BYTES {
+        while batch.len() < WRITE_BATCH_BYTES {
             let Ok(mut next) = queue.try_recv() else { break };
             batch.extend_from_slice(&next);
             wipe(&mut next);
@@ -119,7 +121,7 @@ pub(super) async fn write<W: AsyncWrite + Unpin>(
         };
         with_timeout(written).await?;
         // A rare long frame must not occupy memory for the lifetime of the connection.
-        batch.shrink_to(2 * limits::WRITE_BATCH_BYTES);
+        batch.shrink_to(2 * WRITE_BATCH_BYTES);
     }
     with_timeout(writer.shutdown()).await
 }

@@ -5,7 +5,6 @@ use super::connection_limits::Origin;
 use super::listener::Listener;
 use futures::FutureExt;
 use futures::future::{BoxFuture, select_all};
-use keyraft_core::limits;
 use rustix::net::sockopt;
 use std::collections::BTreeMap;
 use std::io;
@@ -13,6 +12,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
+
+/// Connections to a virtual address that wait to be accepted. After a takeover, all applications connect at once.
+const ADDRESS_LISTEN_BACKLOG: u32 = 1024;
 
 type ByAddress = BTreeMap<IpAddr, Arc<TcpListener>>;
 
@@ -106,7 +108,7 @@ pub async fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     sockopt::set_ipv6_v6only(&socket, false)?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(limits::ADDRESS_LISTEN_BACKLOG)
+    socket.listen(ADDRESS_LISTEN_BACKLOG)
 }
 
 /// True if a listener was refused because the machine does not have its address, or the interface of a link-local one.
@@ -121,7 +123,7 @@ fn bind_nonlocal(address: SocketAddr) -> io::Result<TcpListener> {
     sockopt::set_ip_freebind(&socket, true)?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(limits::ADDRESS_LISTEN_BACKLOG)
+    socket.listen(ADDRESS_LISTEN_BACKLOG)
 }
 
 #[cfg(test)]

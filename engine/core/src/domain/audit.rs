@@ -1,7 +1,9 @@
 //! The values of the options for the audit log.
 
-use crate::limits::AUDIT_KEEP_DEFAULT_MIB;
 use serde::{Deserialize, Serialize};
+
+/// The default of the option `audit_keep_mib`.
+const AUDIT_KEEP_DEFAULT_MIB: u32 = 1024;
 
 /// What a member does while it cannot write its audit log. The order of the variants is the log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

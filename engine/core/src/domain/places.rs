@@ -4,11 +4,14 @@
 use super::host_config::{HostConfig, Server};
 use super::ids::MemberId;
 use super::name::Name;
-use crate::limits::{FORMER_MEMBERS_MAX, PLACES_NAMED_MAX, WEIGHT_DEFAULT};
+use crate::limits::{FORMER_MEMBERS_MAX, WEIGHT_DEFAULT};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
+
+/// Places of one member that a sentence names.
+const PLACES_NAMED_MAX: usize = 8;
 
 /// Everything that names members, with former members still at their positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,14 @@
 //! The role of a member, and the rules for readmission to the in-sync set.
 
-use crate::limits::{
-    AUTO_RECOVERY_INTERVAL_MAX_SECONDS, AUTO_RECOVERY_INTERVAL_SECONDS, AUTO_RECOVERY_RETRIES_MAX,
-};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
+
+/// Maximum of the attempts to readmit a member before an operator has to request it.
+const AUTO_RECOVERY_RETRIES_MAX: i32 = 500;
+/// Default pause between two attempts to readmit a member, seconds.
+const AUTO_RECOVERY_INTERVAL_SECONDS: u32 = 1;
+/// Maximum pause between two attempts to readmit a member, seconds.
+const AUTO_RECOVERY_INTERVAL_MAX_SECONDS: u32 = 86_400;
 
 /// The role of a member. The order of the variants is the log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]

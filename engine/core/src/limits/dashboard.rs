@@ -8,8 +8,6 @@ pub const RECENT_EVENTS_MAX: usize = 50;
 pub const ACTIVE_CLIENTS_MAX: usize = 64;
 /// Different errors that are remembered for each of them.
 pub const CLIENT_ERRORS_MAX: usize = 3;
-/// The age of the operations whose latencies are reported.
-pub const LATENCY_WINDOW: Duration = Duration::from_secs(60);
 /// The age of the operations that show where a member's load is executed.
 pub const LOAD_WINDOW: Duration = Duration::from_secs(3);
 /// Objects in one answer about those that are not on every member.
@@ -22,11 +20,3 @@ pub const DEPENDENCY_EXAMPLES_MAX: usize = 3;
 pub const DASHBOARD_LINK_LIFE: Duration = Duration::from_secs(600);
 /// How long the dashboard answers with the same data before it asks the member again.
 pub const DASHBOARD_CACHE_LIFE: Duration = Duration::from_secs(1);
-/// How long the dashboard retries one request to the member.
-pub const DASHBOARD_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long it waits for all answers, including a connection to a member that hangs.
-pub const DASHBOARD_REFRESH_TIMEOUT: Duration = Duration::from_secs(6);
-/// The body of a request to the dashboard, bytes.
-pub const DASHBOARD_BODY_MAX_BYTES: usize = 256;
-/// The partitions that the page shows.
-pub const DASHBOARD_PARTITIONS_MAX: usize = 20;

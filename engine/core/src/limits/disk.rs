@@ -16,11 +16,7 @@ pub const CHECKPOINT_LOG_BYTES: u64 = 32 << 20;
 pub const CHECKPOINT_LOG_MIN_BYTES: u64 = 1 << 20;
 /// What an object takes on disk in addition to its ciphertext, at most: a record's header, and its rows in a checkpoint.
 pub const OBJECT_OVERHEAD_BYTES: u64 = 256;
-/// How often a member without writes checks whether it can free space, and the pause after it could not.
-pub const DISK_RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a write waits while space is being freed. Less than [`APPEND`](super::APPEND).
 pub const DISK_RECLAIM_WAIT: Duration = Duration::from_millis(500);
 /// How long a purge of the log waits for a member that still receives those entries.
 pub const PURGE_PATIENCE: Duration = Duration::from_secs(1);
-/// After this time, a member reports an erasure that it cannot complete.
-pub const ERASE_OVERDUE: Duration = Duration::from_secs(10);

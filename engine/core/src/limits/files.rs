@@ -14,7 +14,3 @@ pub const TYPED_LINE_MAX_BYTES: usize = 64 * 1024;
 pub const CONFIG_FILE_MAX_BYTES: usize = 1024 * 1024;
 /// The file of `keyraft apply`, bytes.
 pub const DECLARED_FILE_MAX_BYTES: usize = 16 * 1024 * 1024;
-/// A TOML file has at most one token for this many bytes of its limit. Its parser needs about 80 bytes for each.
-pub const TOML_LIMIT_BYTES_PER_TOKEN: usize = 8;
-/// The same for the tokens that can begin a table or an array. A table needs about 1 KiB.
-pub const TOML_LIMIT_BYTES_PER_TABLE: usize = 64;

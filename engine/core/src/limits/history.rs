@@ -4,9 +4,5 @@
 pub const HISTORY_DIGESTS_MAX: usize = 4096;
 /// The marks that the state keeps. Each primary leaves two.
 pub const HISTORY_MARKS_MAX: usize = 4096;
-/// Attempts of a Raft request whose receiver first wants its history to be compared.
-pub const HISTORY_COMPARISONS_MAX: usize = 3;
 /// The differences between two histories that are listed.
 pub const CONFLICT_ROWS_MAX: usize = 1000;
-/// The size of the file that records a conflict in a data directory, bytes.
-pub const CONFLICT_FILE_MAX_BYTES: usize = 64;

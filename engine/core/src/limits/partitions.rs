@@ -13,10 +13,6 @@ pub const PARTITION_NAME_MAX_BYTES: usize = 32;
 pub const KEEP_OLD_PIN_MAX_SECONDS: u64 = 366 * 86_400;
 /// How often the rest of that time is written to the log, seconds. A restart of the primary can add this much.
 pub const OLD_PIN_COUNTDOWN_SECONDS: u64 = 600;
-/// Partitions that one operator is limited to.
-pub const OPERATOR_PARTITIONS_MAX: usize = 64;
-/// Grants of all clients together.
-pub const GRANTS_MAX: usize = 32_768;
 /// TLS keys that a client keeps beside its newest one. Each renewal, and each restore of the group, adds one.
 pub const OLD_CLIENT_KEYS_MAX: usize = 8;
 /// The subject of a client's certificate, bytes.
@@ -38,15 +34,7 @@ pub const KEPT_EACH_CLIENT_MIN: QuotaUsage = QuotaUsage { objects: 100, bytes: 2
 pub const KEPT_EACH_PARTITION_MAX: QuotaUsage = QuotaUsage { objects: 50_000, bytes: 128 << 20 };
 /// The deleted objects that a group keeps.
 pub const KEPT_MAX: QuotaUsage = QuotaUsage { objects: 250_000, bytes: 512 << 20 };
-/// A page of the list of kept objects ends with the one that reaches this size.
-pub const KEPT_PAGE_BYTES: usize = 256 * 1024;
-/// Kept objects whose time begins or ends with one entry.
-pub const KEPT_AGED_PER_ENTRY_MAX: usize = 8192;
 /// How often a member checks whether kept objects have expired or were purged.
 pub const KEPT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the primary records the time for which objects were kept. A restart of all members loses at most this.
 pub const KEPT_AGING_INTERVAL: Duration = Duration::from_secs(60);
-/// How often a member rewrites its files for expired and evicted objects.
-pub const ERASE_EXPIRED_INTERVAL: Duration = Duration::from_secs(3600);
-/// The shortest time between two such rewrites for purged objects. Each also drops the log.
-pub const ERASE_PURGED_INTERVAL: Duration = Duration::from_secs(60);

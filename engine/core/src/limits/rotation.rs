@@ -11,10 +11,6 @@ pub const GENERATIONS_CEREMONY_MAX: usize = super::GENERATIONS_MAX - 2;
 pub const RETIRED_GENERATIONS_MAX: usize = 8;
 /// Objects that one log entry rewraps.
 pub const REWRAP_BATCH: usize = 64;
-/// A batch is proposed once its envelopes have this length, bytes.
-pub const REWRAP_BATCH_BYTES: usize = 256 * 1024;
-/// The pause after a batch, in which the token and the log only serve applications.
-pub const REWRAP_PAUSE: Duration = Duration::from_millis(10);
 /// The shortest time between two runs of a rotation task that no request waits for.
 pub const ROTATION_TASK_PAUSE: Duration = Duration::from_millis(200);
 /// The longest time between two runs of a rotation task, and its pause after an error.

@@ -16,13 +16,9 @@ pub const SCRUB_STEP: Duration = Duration::from_millis(2);
 pub const SCRUB_STEP_OBJECTS_MAX: usize = 64;
 /// Its shortest pause.
 pub const SCRUB_PAUSE_MIN: Duration = Duration::from_millis(100);
-/// How often a key is compared before an error of a healthy token counts.
-pub const SCRUB_TRIES: u32 = 3;
 /// The repaired and the unrepaired findings that a member lists. It counts the others.
 pub const SCRUB_FINDINGS_MAX: usize = 256;
 /// The reports of scrubs that a member keeps for those who wait for them.
 pub const SCRUB_REPORTS_MAX: usize = 8;
-/// How long a member waits for the end of a scrub before it answers with the progress.
-pub const SCRUB_WAIT: Duration = Duration::from_secs(1);
 /// The size of the file with the position and the findings, bytes.
 pub const SCRUB_FILE_MAX_BYTES: usize = 1024 * 1024;

@@ -12,19 +12,9 @@ pub const VALUE_PAGE_MAX: usize = 256;
 pub const VALUE_PAGE_MAX_BYTES: usize = 512 * 1024;
 /// How long a member waits for a change before it answers that there is none.
 pub const VALUE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// The changes that a member keeps for watches, of all partitions together.
-pub const VALUE_HISTORY_MAX: usize = 50_000;
-/// Their size.
-pub const VALUE_HISTORY_MAX_BYTES: usize = 64 << 20;
 /// How long it keeps a change, and with it a value that was replaced or deleted since.
 pub const VALUE_HISTORY_MAX_AGE: Duration = Duration::from_secs(3600);
-/// How often it drops older changes.
-pub const VALUE_HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The envelopes of current values that a member keeps in memory. It reads the others from its store.
 pub const VALUE_CACHE_MAX_BYTES: usize = 64 << 20;
 /// Names are hashed to this many buckets. Writes within one bucket happen one after another.
 pub const VALUE_BUCKETS: u16 = 4096;
-/// How long a member waits before it tries again to read the envelopes of its values.
-pub const VALUE_INDEX_RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How long written data objects are collected for the reconciler, unless a request needs the index of objects.
-pub const VALUE_RECONCILE_DELAY: Duration = Duration::from_millis(10);

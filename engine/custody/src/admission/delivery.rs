@@ -10,11 +10,14 @@ use crate::envelope::{EnvelopeKey, open_bytes, seal_bytes};
 use hmac::Mac;
 use keyraft_core::codec;
 use keyraft_core::domain::{Envelope, Generation, MemberId};
-use keyraft_core::limits::{DELIVERY_MAX_BYTES, GENERATIONS_MAX, PUBLIC_KEY_MAX_BYTES};
+use keyraft_core::limits::{GENERATIONS_MAX, PUBLIC_KEY_MAX_BYTES};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fmt;
 use zeroize::Zeroizing;
+
+/// Length of the encrypted delivery of the admission handshake, bytes.
+const DELIVERY_MAX_BYTES: usize = 32 * 1024;
 
 /// One live SMK generation, as it is delivered.
 #[derive(Clone)]

@@ -8,13 +8,15 @@ use data_encoding::BASE32_NOPAD;
 use hmac::{Hmac, KeyInit, Mac};
 use keyraft_core::codec;
 use keyraft_core::domain::{Fingerprint, GroupId, InviteId};
-use keyraft_core::limits::{INVITATION_ADDRESSES_MAX, INVITATION_MAX_BYTES, TEXT_MAX_BYTES};
+use keyraft_core::limits::{INVITATION_ADDRESSES_MAX, TEXT_MAX_BYTES};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fmt;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
+/// Length of an invitation as text, bytes.
+const INVITATION_MAX_BYTES: usize = 4096;
 /// Identifies the text as an invitation, and its version.
 const PREFIX: &str = "kr1-";
 /// Bytes of SHA-256 after the content, to tell a typing mistake from an invalid invitation.

@@ -8,10 +8,13 @@ use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
 use keyraft_core::codec;
 use keyraft_core::domain::{Fingerprint, GroupId, MemberId};
-use keyraft_core::limits::{HANDSHAKE_MESSAGE_MAX_BYTES, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES};
+use keyraft_core::limits::{PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
+
+/// Length of each of the first three messages of the cloning handshake, bytes.
+const HANDSHAKE_MESSAGE_MAX_BYTES: usize = 4096;
 
 /// 32 random bytes. Each side generates new ones for each handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

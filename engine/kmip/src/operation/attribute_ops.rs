@@ -13,9 +13,11 @@ use crate::ttlv::{Item, Value};
 use cryptoki_sys::{CKR_ATTRIBUTE_READ_ONLY, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_client::objects::pair;
 use keyraft_core::domain::ObjectId;
-use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, RetryAdvice};
 use std::collections::BTreeSet;
+
+/// Attempts to change an object that other connections change too. One of them wins each round.
+const KMIP_CHANGE_TRIES: u32 = 64;
 
 /// True for what PyKMIP cannot decode in some release. It would lose the whole response.
 fn breaks_pykmip(tag: Tag, version: Version) -> bool {
@@ -211,7 +213,7 @@ impl Call<'_> {
         apply: &(dyn Fn(&Object, &mut Edit) -> Result<T> + Sync),
     ) -> Result<T> {
         let mut object = self.read(id).await?;
-        for _ in 0..limits::KMIP_CHANGE_TRIES {
+        for _ in 0..KMIP_CHANGE_TRIES {
             let mut edit = Edit::of(&object, settings, self.now);
             let result = apply(&object, &mut edit)?;
             let refusal = match self.objects.set_attributes(id, &edit.finish()?).await {

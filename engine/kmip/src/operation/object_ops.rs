@@ -16,6 +16,9 @@ use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind};
 use std::time::Duration;
 
+/// How long a Get waits for the change of the attribute Fresh.
+const KMIP_FRESH_WAIT: Duration = Duration::from_secs(2);
+
 impl Call<'_> {
     /// The member compares all attributes, so this is one call.
     pub async fn locate(&mut self) -> Result<Vec<Item>> {
@@ -125,7 +128,7 @@ impl Call<'_> {
             };
             let _ = self.change(object.row.object, settings, &clear).await;
         };
-        slot.run_within(limits::KMIP_FRESH_WAIT, Box::pin(change)).await;
+        slot.run_within(KMIP_FRESH_WAIT, Box::pin(change)).await;
     }
 
     pub async fn value_in_clear(&self, object: &Object, format: Option<u32>) -> Result<Item> {

@@ -11,6 +11,11 @@ use keyraft_core::limits;
 use keyraft_protocol::SecretBytes;
 use zeroize::Zeroizing;
 
+/// Structures within each other in one request.
+const KMIP_DEPTH_MAX: usize = 16;
+/// Items in one request, and in the stored attributes of one object.
+const KMIP_ITEMS_MAX: usize = 4096;
+
 /// The length of tag, type and length together.
 pub const HEADER_BYTES: usize = 8;
 const ALIGNMENT_BYTES: usize = 8;
@@ -60,10 +65,10 @@ pub enum DecodeError {
     #[error("the value of {0} does not fit its type")]
     BadValue(Tag),
     /// The structures are over their limit.
-    #[error("it has more than {} nested structures", limits::KMIP_DEPTH_MAX)]
+    #[error("it has more than {} nested structures", KMIP_DEPTH_MAX)]
     TooDeep,
     /// The items are over their limit.
-    #[error("it has more than {} items", limits::KMIP_ITEMS_MAX)]
+    #[error("it has more than {} items", KMIP_ITEMS_MAX)]
     TooManyItems,
 }
 
@@ -131,13 +136,13 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<Item>, DecodeError> {
 }
 
 fn decode_items(mut bytes: &[u8], depth: usize, count: &mut usize) -> Result<Vec<Item>, DecodeError> {
-    if depth > limits::KMIP_DEPTH_MAX {
+    if depth > KMIP_DEPTH_MAX {
         return Err(DecodeError::TooDeep);
     }
     let mut items = Vec::new();
     while !bytes.is_empty() {
         *count += 1;
-        if *count > limits::KMIP_ITEMS_MAX {
+        if *count > KMIP_ITEMS_MAX {
             return Err(DecodeError::TooManyItems);
         }
         let (header, rest) = bytes.split_first_chunk().ok_or(DecodeError::Truncated)?;
@@ -285,11 +290,11 @@ mod tests {
     #[test]
     fn depth_count_and_length_are_limited() {
         let nested = |depth| encode(&[(0..depth).fold(TAG.integer(1), |item, _| TAG.structure([item]))]);
-        assert!(decode(&nested(limits::KMIP_DEPTH_MAX)).is_ok());
-        assert_eq!(decode(&nested(limits::KMIP_DEPTH_MAX + 1)), Err(DecodeError::TooDeep));
+        assert!(decode(&nested(KMIP_DEPTH_MAX)).is_ok());
+        assert_eq!(decode(&nested(KMIP_DEPTH_MAX + 1)), Err(DecodeError::TooDeep));
         let many = |count| encode(&[TAG.structure(vec![TAG.integer(1); count])]);
-        assert!(decode(&many(limits::KMIP_ITEMS_MAX - 1)).is_ok());
-        assert_eq!(decode(&many(limits::KMIP_ITEMS_MAX)), Err(DecodeError::TooManyItems));
+        assert!(decode(&many(KMIP_ITEMS_MAX - 1)).is_ok());
+        assert_eq!(decode(&many(KMIP_ITEMS_MAX)), Err(DecodeError::TooManyItems));
         assert_eq!(request_bytes([0x42, 0, 0x78, 1, 0, 0, 1, 0]), Ok(264));
         assert_eq!(request_bytes([0x42, 0, 0x78, 1, 1, 0, 0, 0]), Err(DecodeError::TooLong));
         assert_eq!(request_bytes(*b"GET / HT"), Err(DecodeError::NoRequest));

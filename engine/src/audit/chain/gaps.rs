@@ -6,11 +6,13 @@ use crate::audit::task::queue::RECORDS_LOST;
 use crate::audit::{Record, share};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ClusterEpoch, MemberId};
-use keyraft_core::limits;
 use keyraft_core::time_format::format_utc;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+
+/// The former members that are named as gaps.
+const AUDIT_FORMER_MEMBERS_MAX: usize = 65_536;
 
 /// Why records are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -134,11 +136,7 @@ impl MemberList {
     /// Only the first epoch has given out every id.
     fn past_and_present(&self) -> impl Iterator<Item = MemberId> {
         let end = if self.epoch.0 > 1 { 1 } else { self.next.0 };
-        (1..end)
-            .rev()
-            .take(limits::AUDIT_FORMER_MEMBERS_MAX)
-            .map(MemberId)
-            .chain(self.members.iter().copied())
+        (1..end).rev().take(AUDIT_FORMER_MEMBERS_MAX).map(MemberId).chain(self.members.iter().copied())
     }
 }
 

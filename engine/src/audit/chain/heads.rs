@@ -2,10 +2,14 @@
 
 use keyraft_core::atomic_file::{self, AtomicFileError};
 use keyraft_core::domain::MemberId;
-use keyraft_core::limits;
 use keyraft_protocol::{ApiResult, AuditHead, AuditHeadUpdate, HeldAuditHeads};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+
+/// Heads that a member's log did not continue, and that another member keeps.
+const AUDIT_ABANDONED_MAX: usize = 8;
+/// Size of the file with the heads of all present and former members, bytes.
+const AUDIT_HEADS_MAX_BYTES: usize = 4 << 20;
 
 /// The file with the heads, including those of removed members. All its functions block.
 pub struct HeadFile(PathBuf);
@@ -31,17 +35,17 @@ impl HeadFile {
             return Ok(held);
         }
         // The first ones stay, so that they cannot be displaced by causing more.
-        if held.abandoned.len() < limits::AUDIT_ABANDONED_MAX {
+        if held.abandoned.len() < AUDIT_ABANDONED_MAX {
             held.abandoned.extend(held.latest.filter(|old| !update.continues || update.head.seq <= old.seq));
         }
         held.latest = Some(update.head);
         all.insert(member, held.clone());
-        atomic_file::write(&self.0, &all, limits::AUDIT_HEADS_MAX_BYTES)?;
+        atomic_file::write(&self.0, &all, AUDIT_HEADS_MAX_BYTES)?;
         Ok(held)
     }
 
     fn read(&self) -> Result<BTreeMap<MemberId, HeldAuditHeads>, AtomicFileError> {
-        Ok(atomic_file::read(&self.0, limits::AUDIT_HEADS_MAX_BYTES)?.unwrap_or_default())
+        Ok(atomic_file::read(&self.0, AUDIT_HEADS_MAX_BYTES)?.unwrap_or_default())
     }
 }
 

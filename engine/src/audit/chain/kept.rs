@@ -11,6 +11,8 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+/// Size after which the kept records of a share continue in a new file, bytes.
+const AUDIT_KEPT_FILE_BYTES: u64 = 1 << 20;
 const KEPT: &str = "kept";
 
 /// The part of a record that says where it is kept.
@@ -81,7 +83,7 @@ pub(crate) fn delete_oldest(dir: &Path, before: u64, keep_bytes: u64) -> io::Res
         append(
             &dir.join(KEPT).join(share),
             &lines,
-            (room / limits::AUDIT_FILES_MIN).min(limits::AUDIT_KEPT_FILE_BYTES),
+            (room / limits::AUDIT_FILES_MIN).min(AUDIT_KEPT_FILE_BYTES),
         )?;
     }
     trim(dir, room)?;

@@ -12,6 +12,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+/// Size after which the next batch begins a new file, bytes.
+const AUDIT_FILE_BYTES: u64 = 16 << 20;
+/// Free space that the audit log leaves on its disk, bytes.
+const AUDIT_FREE_MIN_BYTES: u64 = 32 << 20;
+
 /// The device and the inode of a file.
 type FileId = (u64, u64);
 /// The hash of the last record of each share.
@@ -133,7 +138,7 @@ impl Writer {
     /// The file for the next batch, with its length, and its id if it is continued. A file that does not end with the
     /// last record is not continued.
     fn select_file(&self, keep_bytes: u64) -> (AuditFile, u64, Option<FileId>) {
-        let full = (keep_bytes / limits::AUDIT_FILES_MIN).min(limits::AUDIT_FILE_BYTES);
+        let full = (keep_bytes / limits::AUDIT_FILES_MIN).min(AUDIT_FILE_BYTES);
         if let Some((file, length)) = &self.current
             && *length < full
             && let Ok(found) = fs::metadata(&file.path)
@@ -188,9 +193,9 @@ fn open_to_append(path: &Path) -> io::Result<(File, FileId)> {
 /// The audit log must not take the space that the store and the token need.
 fn check_free_space(space: &mut FreeSpace, dir: &Path) -> io::Result<()> {
     let measure = || Ok(rustix::fs::statvfs(dir).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))?);
-    if space.bytes(limits::AUDIT_FREE_MIN_BYTES, measure)? >= limits::AUDIT_FREE_MIN_BYTES {
+    if space.bytes(AUDIT_FREE_MIN_BYTES, measure)? >= AUDIT_FREE_MIN_BYTES {
         return Ok(());
     }
-    let text = format!("its disk has less than {} MiB free", limits::AUDIT_FREE_MIN_BYTES >> 20);
+    let text = format!("its disk has less than {} MiB free", AUDIT_FREE_MIN_BYTES >> 20);
     Err(io::Error::new(io::ErrorKind::StorageFull, text))
 }

@@ -12,7 +12,12 @@ use keyraft_token::{Token, fingerprint_without_token};
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// How long a record waits for a token to compute the fingerprint of a secret key.
+const AUDIT_FINGERPRINT_WAIT: Duration = Duration::from_secs(1);
+/// Pause before a token that has not computed a fingerprint is asked for it again.
+const AUDIT_FINGERPRINT_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy)]
 enum Known {
@@ -101,12 +106,11 @@ impl Fingerprints {
 
     pub async fn compute_in_token(&self, key: ObjectId) {
         let (Some((_, token)), Some((generation, content))) = (&self.keys, self.read(key)) else { return };
-        let computed =
-            tokio::time::timeout(limits::AUDIT_FINGERPRINT_WAIT, token.fingerprint(generation, content));
+        let computed = tokio::time::timeout(AUDIT_FINGERPRINT_WAIT, token.fingerprint(generation, content));
         let known = match computed.await {
             Ok(Ok(fingerprint)) => fingerprint.into(),
             // Another member has executed the call, and this token must not delay each one.
-            _ => Known::InToken(self.cx.clock.now() + limits::AUDIT_FINGERPRINT_PAUSE),
+            _ => Known::InToken(self.cx.clock.now() + AUDIT_FINGERPRINT_PAUSE),
         };
         self.remember(key, known);
     }

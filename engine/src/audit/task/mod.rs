@@ -24,9 +24,15 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
+
+/// How long one batch follows another before the task checks the disk's time and whether the member stops.
+const AUDIT_BURST_MAX: Duration = Duration::from_millis(10);
+/// Pause after a batch could not be written.
+const AUDIT_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// What the blocking work keeps between two batches.
 #[derive(Default)]
@@ -42,7 +48,7 @@ struct Disk {
 impl AuditLog {
     async fn wait_for_batch(&self, is_written: bool) {
         if !is_written {
-            return sleep(limits::AUDIT_RETRY_PAUSE).await;
+            return sleep(AUDIT_RETRY_PAUSE).await;
         }
         while self.queue.lock().is_empty() {
             self.queued.notified().await;
@@ -87,7 +93,7 @@ impl AuditLog {
     /// Writes a batch, and further ones while requests wait, so that the disk is not idle while threads wake each other.
     /// Returns the number of records in the last one. Blocks.
     fn write_batches(&self, disk: &mut Disk) -> io::Result<usize> {
-        let end = self.cx.clock.now() + limits::AUDIT_BURST_MAX;
+        let end = self.cx.clock.now() + AUDIT_BURST_MAX;
         loop {
             let result = self.write_batch(disk);
             self.mark_unwritten(disk, result.is_err());

@@ -23,6 +23,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
 
+/// Operations of clients that a member remembers, for `explain`.
+const EXPLAIN_MAX: usize = 4096;
+/// The age of the operations whose latencies are reported.
+const LATENCY_WINDOW: Duration = Duration::from_secs(60);
+
 /// The client, the operation and the mechanism: a warning about them is not repeated soon.
 type WarningKey = (Principal, &'static str, Option<u64>);
 
@@ -211,7 +216,7 @@ pub(crate) struct OperationLog {
     metrics: Arc<Metrics>,
     /// When its process started.
     started: UnixMillis,
-    #[new(value = "Ring::new(limits::EXPLAIN_MAX)")]
+    #[new(value = "Ring::new(EXPLAIN_MAX)")]
     recent_operations: Ring<LoggedOperation>,
     /// The operations and last errors of each client.
     #[new(default)]
@@ -301,7 +306,7 @@ impl OperationLog {
         let now = self.cx.clock.unix();
         let recent = self.recent_operations.select(|operation| {
             let age = Duration::from_millis(now.0.saturating_sub(operation.at.0));
-            let is_counted = age <= limits::LATENCY_WINDOW && operation.failure.is_none();
+            let is_counted = age <= LATENCY_WINDOW && operation.failure.is_none();
             is_counted.then_some((operation.info.kind, operation.duration, operation.by, age))
         });
         let latency = |kinds: &[Kind]| {

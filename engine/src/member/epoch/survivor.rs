@@ -26,6 +26,9 @@ use openraft::storage::RaftLogStorage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// Missing keys that `force-quorum` lists by name.
+const FORCED_NAMED_MAX: usize = 100;
+
 /// What the survivor has, what is lost, and reasons not to continue. The operator reads this before
 /// confirming.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -235,7 +238,7 @@ async fn unsupported_keys(
 
 fn unsupported_warning(me: MemberId, objects: &[String]) -> Option<String> {
     let count = objects.len();
-    let ids = objects[..count.min(limits::FORCED_NAMED_MAX)].join(", ");
+    let ids = objects[..count.min(FORCED_NAMED_MAX)].join(", ");
     (count > 0).then(|| {
         format!(
             "the token of {me} does not support {count} of the keys. They cannot be used until a member \

@@ -25,6 +25,9 @@ use std::time::Instant;
 use tokio::time::timeout;
 use tracing::debug;
 
+/// Parallel deletions while the virtual token is cleared.
+const CLEARING_DELETIONS_MAX: usize = 32;
+
 impl Objects {
     /// Deletes an object. Runs at the primary.
     pub async fn slot_destroy(
@@ -111,11 +114,11 @@ impl Objects {
         let deletions = objects.into_iter().zip(1u64..).map(|(object, sequence)| {
             // `buffered` yields the results in order, so when a deletion starts, the one that lies a full
             // window before it is complete.
-            let watermark = sequence.saturating_sub(limits::CLEARING_DELETIONS_MAX as u64);
+            let watermark = sequence.saturating_sub(CLEARING_DELETIONS_MAX as u64);
             let change = Change { request: RequestId { client, sequence }, watermark };
             self.delete(change, object, permit, DeletionKind::Ordinary)
         });
-        let mut ends = stream::iter(deletions).buffered(limits::CLEARING_DELETIONS_MAX);
+        let mut ends = stream::iter(deletions).buffered(CLEARING_DELETIONS_MAX);
         while let Some(end) = ends.next().await {
             match end {
                 Err(failure) if !failure.is_not_found() => return Err(failure),

@@ -24,6 +24,9 @@ use keyraft_protocol::{ApiError, ApiResult, Batch, BatchPart, CreateMethod, Fail
 use keyraft_state::State;
 use std::sync::Arc;
 
+/// Labels, ids and contents in the condition of a batch.
+const CONDITION_VALUES_MAX: usize = 8 * limits::OBJECTS_PER_BATCH_MAX;
+
 /// Checks the requests that create objects, and says what the token has to do for them.
 #[derive(derive_new::new)]
 pub(crate) struct Planner {
@@ -328,7 +331,7 @@ fn check_form(Batch { parts, condition }: &Batch) -> Result<(), String> {
     // A search for an empty value reads the whole index, so there must be few of them.
     let is_name =
         |(attribute, _): &(A, _)| matches!(*attribute, A::LABEL | A::ID | A::PUBLIC_KEY_INFO | A::VALUE);
-    if condition.unused.len() > limits::CONDITION_VALUES_MAX || !condition.unused.iter().all(is_name) {
+    if condition.unused.len() > CONDITION_VALUES_MAX || !condition.unused.iter().all(is_name) {
         return Err("the condition has too many values, or others than labels, ids and contents".into());
     }
     Ok(())

@@ -23,6 +23,11 @@ use keyraft_state::{Command, CommandResult, NewObject, ObjectChange, Refusal, Re
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+/// Total length of all attribute values of all objects in a group, bytes.
+const OBJECTS_MAX_BYTES: usize = 1024 * 1024 * 1024;
+/// Attempts to create a key while the SMK generation changes.
+const STALE_GENERATION_TRIES: u32 = 3;
+
 /// Where new objects go, and whose quotas they count against.
 pub(crate) struct Destination<'a> {
     pub permit: &'a Permit<'a>,
@@ -51,7 +56,7 @@ impl Creation {
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
         let author = to.permit.author();
-        for _ in 0..limits::STALE_GENERATION_TRIES {
+        for _ in 0..STALE_GENERATION_TRIES {
             if let Some(state) = self.cx.repeated(&context)? {
                 return self.created(context.id, state).await;
             }
@@ -159,7 +164,7 @@ impl Creation {
     /// Refuses new or longer objects once the group has reached its limits.
     pub fn check_limits(&self) -> ApiResult<()> {
         let (objects, bytes) = self.index.size();
-        if objects < limits::OBJECTS_MAX && bytes < limits::OBJECTS_MAX_BYTES {
+        if objects < limits::OBJECTS_MAX && bytes < OBJECTS_MAX_BYTES {
             return Ok(());
         }
         let text = format!(
@@ -167,7 +172,7 @@ impl Creation {
              Nothing was changed. Delete objects that are no longer needed: 'keyraft key list' shows them, \
              'keyraft key delete' deletes them",
             limits::OBJECTS_MAX,
-            limits::OBJECTS_MAX_BYTES
+            OBJECTS_MAX_BYTES
         );
         Err(ApiError::pkcs11(CKR_DEVICE_MEMORY, text))
     }

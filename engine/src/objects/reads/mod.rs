@@ -29,6 +29,9 @@ use keyraft_protocol::{
 use keyraft_token::Token;
 use std::sync::Arc;
 
+/// A page of the list of kept objects ends with the one that reaches this size.
+const KEPT_PAGE_BYTES: usize = 256 * 1024;
+
 /// Answers the calls that only read the state, the index and the envelopes.
 #[derive(derive_new::new)]
 #[allow(clippy::too_many_arguments, reason = "one for each part that it uses")]
@@ -239,7 +242,7 @@ impl Reads {
         let pinned = self.cx.consensus.pin_applied();
         let (mut objects, mut bytes) = (Vec::new(), 0);
         for row in pinned.state.kept_after(after).filter(|row| row.partition == partition) {
-            if bytes >= limits::KEPT_PAGE_BYTES {
+            if bytes >= KEPT_PAGE_BYTES {
                 return Ok(SlotAnswer::Deleted { objects, more: true });
             }
             let mut record = visible(&self.keyring.record(row.content)?);
@@ -257,7 +260,7 @@ impl Reads {
                 deleted: row.deleted,
                 until,
             };
-            bytes += codec::encoded_len(&listed).unwrap_or(limits::KEPT_PAGE_BYTES);
+            bytes += codec::encoded_len(&listed).unwrap_or(KEPT_PAGE_BYTES);
             objects.push(listed);
         }
         Ok(SlotAnswer::Deleted { objects, more: false })

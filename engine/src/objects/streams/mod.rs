@@ -21,9 +21,12 @@ use keyraft_protocol::{
 use keyraft_token::{Token, TokenStream};
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::time::Duration;
 use table::{StreamTable, StreamUse};
 use tokio::sync::Notify;
 
+/// How often a member looks for streams that have expired, or whose key was deleted.
+const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Stands for a stream's data in the checks of lengths. Every mechanism that is streamed accepts it.
 const SOME_DATA: [u8; limits::CIPHER_OVERHEAD_MAX_BYTES] = [0; _];
 
@@ -163,7 +166,7 @@ impl Streams {
         loop {
             self.begun.notified().await;
             while self.table.lock().expire(self.cx.clock.now(), has_key) {
-                tokio::time::sleep(limits::STREAM_CHECK_INTERVAL).await;
+                tokio::time::sleep(STREAM_CHECK_INTERVAL).await;
             }
         }
     }

@@ -5,7 +5,18 @@ use keyraft_core::domain::{Mechanism, PartitionId, Principal};
 use keyraft_core::limits;
 use keyraft_protocol::{KeyRef, StreamId};
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// The ciphertexts that a member holds for all clients, bytes.
+const HELD_CIPHERTEXTS_MAX_BYTES: usize = 2 * limits::WHOLE_CIPHERTEXT_MAX_BYTES;
+/// Those of one client.
+const STREAMS_PER_CLIENT_MAX: usize = 64;
+/// How long a stream waits for an application's next data.
+const STREAM_IDLE_MAX: Duration = Duration::from_secs(3600);
+/// How long it waits for a step that its client sends without a pause, and after its connection was closed.
+const STREAM_ABANDONED: Duration = Duration::from_secs(60);
+/// After this idle time, a stream without a connection gives up its place if a new one needs it.
+const STREAM_EVICTABLE: Duration = Duration::from_secs(5);
 
 /// What all steps of a stream have in common, so that the checks of each step apply to the whole stream.
 #[derive(Clone, PartialEq, Eq)]
@@ -48,7 +59,7 @@ impl<S: Clone> StreamTable<S> {
         let bytes = ciphertext_bytes;
         let has_room = self.make_room(Some(&of.who), bytes, now) && self.make_room(None, bytes, now);
         if has_room {
-            let expires = now + limits::STREAM_ABANDONED;
+            let expires = now + STREAM_ABANDONED;
             self.entries
                 .insert(id, Entry { stream, of, ciphertext_bytes, connection: None, used: now, expires });
         }
@@ -58,8 +69,8 @@ impl<S: Clone> StreamTable<S> {
     /// Within the limits of a client, or else of the member.
     fn make_room(&mut self, client: Option<&Principal>, bytes: usize, now: Instant) -> bool {
         let (count_max, bytes_max) = match client {
-            Some(_) => (limits::STREAMS_PER_CLIENT_MAX, limits::WHOLE_CIPHERTEXT_MAX_BYTES),
-            None => (limits::STREAMS_MAX, limits::HELD_CIPHERTEXTS_MAX_BYTES),
+            Some(_) => (STREAMS_PER_CLIENT_MAX, limits::WHOLE_CIPHERTEXT_MAX_BYTES),
+            None => (limits::STREAMS_MAX, HELD_CIPHERTEXTS_MAX_BYTES),
         };
         loop {
             let counted =
@@ -70,9 +81,7 @@ impl<S: Clone> StreamTable<S> {
                 return true;
             }
             let evictable = counted
-                .filter(|(_, entry)| {
-                    entry.connection.is_none() && now >= entry.used + limits::STREAM_EVICTABLE
-                })
+                .filter(|(_, entry)| entry.connection.is_none() && now >= entry.used + STREAM_EVICTABLE)
                 .filter(|(_, entry)| !has_place || entry.ciphertext_bytes > 0);
             let Some((&id, _)) = evictable.min_by_key(|(_, entry)| entry.expires) else { return false };
             self.entries.remove(&id);
@@ -83,8 +92,7 @@ impl<S: Clone> StreamTable<S> {
     pub fn get(&mut self, id: StreamId, of: &StreamUse, now: Instant) -> Option<S> {
         let entry = self.entries.get_mut(&id).filter(|entry| entry.of == *of)?;
         // A client begins a decryption when it has all data.
-        let idle =
-            if entry.ciphertext_bytes > 0 { limits::STREAM_ABANDONED } else { limits::STREAM_IDLE_MAX };
+        let idle = if entry.ciphertext_bytes > 0 { STREAM_ABANDONED } else { STREAM_IDLE_MAX };
         (entry.used, entry.expires) = (now, now + idle);
         Some(entry.stream.clone())
     }
@@ -101,8 +109,8 @@ impl<S: Clone> StreamTable<S> {
         for entry in self.entries.values_mut().filter(|entry| entry.connection == Some(connection)) {
             entry.connection = None;
             // Living clients close the connections that were idle for longer.
-            if now < entry.used + limits::STREAM_ABANDONED {
-                entry.expires = now + limits::STREAM_ABANDONED;
+            if now < entry.used + STREAM_ABANDONED {
+                entry.expires = now + STREAM_ABANDONED;
             }
         }
     }
@@ -131,7 +139,7 @@ mod tests {
 
     #[test]
     fn places_and_memory_are_limited_for_each_client_and_in_total() {
-        for (bytes, each) in [(0, limits::STREAMS_PER_CLIENT_MAX), (limits::WHOLE_CIPHERTEXT_MAX_BYTES, 1)] {
+        for (bytes, each) in [(0, STREAMS_PER_CLIENT_MAX), (limits::WHOLE_CIPHERTEXT_MAX_BYTES, 1)] {
             let (mut table, now) = (StreamTable::new(), Clock.now());
             let admitted = [0, 1, 2].map(|user| {
                 (0..100)
@@ -140,7 +148,7 @@ mod tests {
             });
             assert_eq!(admitted, [each, each, 0]);
             (0..200).for_each(|n| table.record_connection(id(n), ConnectionId(n as u64)));
-            let later = now + limits::STREAM_EVICTABLE;
+            let later = now + STREAM_EVICTABLE;
             assert!(!table.insert(id(300), (), by(2), bytes, later));
             table.disconnect(ConnectionId(0), now);
             assert!(
@@ -160,7 +168,7 @@ mod tests {
             assert_eq!([1, 2].map(|user| table.get(id(n), &by(user), now)), [Some(()), None]);
         }
         table.disconnect(ConnectionId(1), now);
-        table.expire(now + limits::STREAM_ABANDONED, |_| true);
+        table.expire(now + STREAM_ABANDONED, |_| true);
         assert_eq!([0, 1].map(|n| table.get(id(n), &by(1), now)), [Some(()), None]);
         assert!(!table.expire(now, |_| false));
     }

@@ -19,8 +19,14 @@ use keyraft_state::store::Checkpoint;
 use keyraft_state::{DataChange, DataObject, State};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::sleep;
 use tracing::debug;
+
+/// How often a member drops the older changes of values.
+const VALUE_HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a member waits before it tries again to read the envelopes of its values.
+const VALUE_INDEX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The values as this member has applied them.
 #[derive(Default)]
@@ -118,7 +124,7 @@ impl Values {
     pub async fn maintain(self: Arc<Self>) {
         let journal = self.cx.state.data_journal();
         let (mut added, mut new_generations) = (journal.subscribe(), self.keys.changes());
-        let mut tick = ticks(limits::VALUE_HISTORY_CHECK_INTERVAL);
+        let mut tick = ticks(VALUE_HISTORY_CHECK_INTERVAL);
         loop {
             // The lock keeps requests from adding the entries after the base to the old index.
             let base = {
@@ -135,7 +141,7 @@ impl Values {
                     Ok(Ok(view)) => *self.view.lock() = Some(view),
                     failed => {
                         debug!(cause = ?failed.map(Result::err), "the index of values cannot be built yet");
-                        sleep(limits::VALUE_INDEX_RETRY_PAUSE).await;
+                        sleep(VALUE_INDEX_RETRY_PAUSE).await;
                         journal.restart();
                     }
                 }

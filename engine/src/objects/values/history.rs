@@ -2,10 +2,15 @@
 
 use super::index::Holder;
 use keyraft_core::domain::{LogIndex, ObjectId, PartitionId};
-use keyraft_core::limits::{VALUE_HISTORY_MAX, VALUE_HISTORY_MAX_AGE, VALUE_HISTORY_MAX_BYTES};
+use keyraft_core::limits::VALUE_HISTORY_MAX_AGE;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
+
+/// The changes that a member keeps for watches, of all partitions together.
+const VALUE_HISTORY_MAX: usize = 50_000;
+/// Their size.
+const VALUE_HISTORY_MAX_BYTES: usize = 64 << 20;
 
 #[derive(Clone)]
 pub(super) struct Event {

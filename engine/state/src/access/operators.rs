@@ -4,10 +4,13 @@ use crate::apply::{Applied, malformed};
 use crate::released::Rule;
 use crate::{Effects, ManagementRejection, Rejection, State};
 use keyraft_core::domain::{Feature, Fingerprint, Name, OperatorRole, OperatorScope, PartitionId, Principal};
-use keyraft_core::limits::{OPERATOR_PARTITIONS_MAX, REMOTE_OPERATORS_MAX};
+use keyraft_core::limits::REMOTE_OPERATORS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// Partitions that one operator is limited to.
+const OPERATOR_PARTITIONS_MAX: usize = 64;
 
 /// What keeps an operator from a part of the group. The order of the variants is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -26,6 +26,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// Open requests of a group.
+const APPROVAL_REQUESTS_MAX: usize = 1024;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Approvals {
     rules: ApprovalRules,
@@ -254,7 +257,7 @@ impl State {
         let at = steps.partition_point(|other| other.action.objects() < step.action.objects());
         steps.insert(at, step);
         if open.values().filter(|open| is_own(open)).count() >= limits::APPROVAL_REQUESTS_EACH_MAX
-            || open.len() >= limits::APPROVAL_REQUESTS_MAX
+            || open.len() >= APPROVAL_REQUESTS_MAX
         {
             return Err(ApprovalRejection::TooManyRequests.into());
         }

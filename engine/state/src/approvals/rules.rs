@@ -11,6 +11,11 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use std::collections::BTreeMap;
 
+/// Approval rules of a group.
+const APPROVAL_RULES_MAX: usize = 64;
+/// Operators that one rule names.
+const APPROVERS_MAX: usize = 16;
+
 type Rule<'a> = (&'a RuleScope, &'a ApprovalRule);
 
 impl State {
@@ -182,12 +187,12 @@ impl State {
             }
         }
         if !(1..=rule.operators.len()).contains(&rule.required.into())
-            || rule.operators.len() > limits::APPROVERS_MAX
+            || rule.operators.len() > APPROVERS_MAX
             || !limits::APPROVAL_LIFE_SECONDS.contains(&rule.life_seconds)
         {
             return Err(malformed("a value of the rule is out of range: see 'keyraft approval set --help'"));
         }
-        if self.rule(scope).is_none() && self.approvals.rules.active.len() >= limits::APPROVAL_RULES_MAX {
+        if self.rule(scope).is_none() && self.approvals.rules.active.len() >= APPROVAL_RULES_MAX {
             return Err(malformed("too many partitions have a rule of their own: set one for the group"));
         }
         if self.recovery_fingerprints().is_empty() {

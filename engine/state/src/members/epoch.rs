@@ -10,13 +10,19 @@ use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ClusterEpoch, Feature, Fingerprint, LogIndex, MemberId, MemberInfo};
 use keyraft_core::limits::{
-    FORCED_GAP, FORCED_MEMBER_GAP, FORMER_MEMBERS_WATCH, NARROW_GAP_MIN, NARROW_HANDLES_END,
-    PARTITION_GAP_DIVISOR, PARTITION_ID_MAX, WIDE_GAP_MAX,
+    FORCED_GAP, FORCED_MEMBER_GAP, FORMER_MEMBERS_WATCH, PARTITION_ID_MAX, WIDE_GAP_MAX,
 };
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// The end of the object handles that fit into 32 bits.
+const NARROW_HANDLES_END: u64 = 1 << 32;
+/// A new epoch stays below that end while it can choose its first object id among this many.
+const NARROW_GAP_MIN: u64 = 1 << 26;
+/// A new epoch skips at most the remaining partition ids divided by this.
+const PARTITION_GAP_DIVISOR: u32 = 16;
 
 /// The members that the group had before its last restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,6 +21,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The removed machines whose secrets are remembered. One that may still serve is never forgotten.
+const REMOVED_MACHINES_MAX: usize = 32;
+
 /// The revocations that are not final, and the machines of removed members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Finality {
@@ -238,7 +241,7 @@ impl State {
             (reported.join_secret, self.present_recovery_keys(reported.recovery_keys.iter()));
         let Finality { lacking, removed, .. } = Arc::make_mut(&mut self.finality);
         let oldest = removed.keys().copied().find(|member| !lacking.contains_key(member));
-        if let Some(oldest) = oldest.filter(|_| removed.len() >= limits::REMOVED_MACHINES_MAX) {
+        if let Some(oldest) = oldest.filter(|_| removed.len() >= REMOVED_MACHINES_MAX) {
             removed.remove(&oldest);
         }
         removed.insert(

@@ -25,10 +25,11 @@ use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{InviteId, LogIndex, MemberId, MemberInfo};
 use keyraft_core::limits::{
-    DOMAINS_MAX, INVITES_MAX, MEMBER_KEY_TYPES_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES,
-    TOKEN_MECHANISMS_MAX,
+    DOMAINS_MAX, INVITES_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES, TOKEN_MECHANISMS_MAX,
 };
 
+/// Key types that a member may announce.
+const MEMBER_KEY_TYPES_MAX: usize = 64;
 const FIRST_MEMBER: MemberId = MemberId(1);
 
 fn members_changed() -> Effects {

@@ -12,6 +12,9 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+/// Kept objects whose time begins or ends with one entry.
+const KEPT_AGED_PER_ENTRY_MAX: usize = 8192;
+
 /// A deleted object that can be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptObject {
@@ -110,7 +113,7 @@ impl KeptTable {
     /// The objects whose time begins or ends when the timer steps to `now`.
     pub fn due(&self, now: u64) -> impl Iterator<Item = (Option<u64>, ObjectId)> {
         let due = self.by_expiry.iter().take_while(move |(expires, _)| *expires <= Some(now));
-        due.take(limits::KEPT_AGED_PER_ENTRY_MAX).copied()
+        due.take(KEPT_AGED_PER_ENTRY_MAX).copied()
     }
 
     /// Adds an object, and evicts others if that is necessary. Without `has_pools`, all objects share the bounds.

@@ -4,9 +4,12 @@ use crate::apply::malformed;
 use crate::{Rejection, shared};
 use imbl::OrdMap;
 use keyraft_core::domain::{ClientRole, LogIndex, PartitionId, Principal};
-use keyraft_core::limits::{GRANTED_USERS_MAX, GRANTS_MAX};
+use keyraft_core::limits::GRANTED_USERS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// Grants of all clients together.
+const GRANTS_MAX: usize = 32_768;
 
 /// A client's roles, each with the entry that first granted one in that partition.
 type Roles = BTreeMap<PartitionId, (LogIndex, ClientRole)>;

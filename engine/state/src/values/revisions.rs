@@ -5,9 +5,14 @@ use crate::shared;
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{GroupId, LogIndex, PartitionId, Revision};
-use keyraft_core::limits::{FIRST_REVISIONS, FORCED_GAP, REVISION_GAP_MAX, REVISION_TIME_MAX, WIDE_GAP_MAX};
+use keyraft_core::limits::{FIRST_REVISIONS, FORCED_GAP, WIDE_GAP_MAX};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
+
+/// A restore takes a clock for no later than this many microseconds, in 2112, so that revisions stay exact in JSON.
+const REVISION_TIME_MAX: u64 = 1 << 52;
+/// The revisions that a restore skips at most if its clock is behind. As microseconds, that is 72 minutes.
+const REVISION_GAP_MAX: u64 = 1 << 32;
 
 /// Empty while the group awaits its upgrade. The order of the fields is the format of checkpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

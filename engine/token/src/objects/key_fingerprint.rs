@@ -18,11 +18,12 @@ use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, Fingerprint, Generation,
     KeyAlgorithm, KeyFingerprint, Mechanism, NoFingerprint, ObjectClass, WrapAlgorithm, WrappedKey,
 };
-use keyraft_core::limits::FINGERPRINT_SECRET_MIN_BYTES;
 use parking_lot::RwLockWriteGuard;
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
+/// A shorter secret has no fingerprint, because trying all values would find it.
+const FINGERPRINT_SECRET_MIN_BYTES: u16 = 16;
 /// What a secret encrypts or authenticates. Nothing uses the secret's own hash, which is a working HMAC key if the
 /// secret is longer than a block.
 const MESSAGE: &[u8; 32] = b"keyraft fingerprint of a key, v1";

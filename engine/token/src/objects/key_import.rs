@@ -36,6 +36,10 @@ use keyraft_core::key_encoding::{self, PrivateKey, PublicKey};
 use keyraft_core::limits;
 use zeroize::Zeroizing;
 
+/// Shortest derived key, in bytes, whose value is hidden from its application. A shorter value can be
+/// guessed. Derivations of different lengths produce the same leading bytes, so a longer key could be guessed
+/// byte by byte from short readable ones.
+const DERIVED_HIDDEN_MIN_BYTES: u16 = 16;
 /// Overhead of RFC 5649 for a key whose length is a multiple of 8 bytes.
 const WRAP_OVERHEAD_BYTES: usize = 8;
 
@@ -234,9 +238,7 @@ impl Token {
             // The token may have made the key sensitive although this was not requested.
             let readable = extractable && new_key.wrapped.is_none();
             match algorithm.in_token() {
-                KeyAlgorithm::GenericSecret { bytes }
-                    if !readable && bytes < limits::DERIVED_HIDDEN_MIN_BYTES =>
-                {
+                KeyAlgorithm::GenericSecret { bytes } if !readable && bytes < DERIVED_HIDDEN_MIN_BYTES => {
                     Err(TokenError::KeyLength(bytes.into()))
                 }
                 _ => Ok((algorithm, new_key)),

@@ -26,6 +26,11 @@ use keyraft_core::key_encoding::{PublicKey, trim};
 use keyraft_core::limits;
 use parking_lot::RwLockWriteGuard;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Longest pause after an import, in which applications use the token undisturbed. The pause is made only
+/// while keys are in use, and never takes longer than the import did.
+const IMPORT_PAUSE_MAX: Duration = Duration::from_millis(20);
 
 impl TokenInner {
     /// Generates a key as a session object, wraps it by the SMK and destroys it. `deliver` need not wait for the last
@@ -220,7 +225,7 @@ impl TokenInner {
         // Writing to a slow disk blocks operations for long, so they get as much time afterwards.
         if self.uses.load(Ordering::Relaxed) != uses {
             let duration = Clock.now().saturating_duration_since(start);
-            std::thread::sleep(duration.min(limits::IMPORT_PAUSE_MAX));
+            std::thread::sleep(duration.min(IMPORT_PAUSE_MAX));
         }
         result
     }

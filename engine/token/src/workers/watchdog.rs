@@ -2,10 +2,17 @@
 
 use crate::{Pace, Result, TokenError, TokenTimeouts};
 use keyraft_core::clock::Clock;
-use keyraft_core::limits;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
+
+/// A task may exceed its timeout by this factor while other tasks still return from the token. Some tokens
+/// process one call at a time, so the factor covers as many tasks as can be queued there.
+const TOKEN_TURNS_MAX: u32 = 8;
+/// Tasks that may start after an overdue task and return before it, until the token counts as hung.
+const TOKEN_OVERTAKEN_MAX: u32 = 64;
+/// Timeout of a search over all objects in a token.
+const TOKEN_SEARCH: Duration = Duration::from_secs(120);
 
 /// The kind of a call, which determines its timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +48,7 @@ impl Work {
             Self::Write => Some(timeouts.write),
             Self::Generate => Some(timeouts.generate),
             Self::GenerateLarge => Some(timeouts.generate_large()),
-            Self::Search => Some(timeouts.open.max(limits::TOKEN_SEARCH)),
+            Self::Search => Some(timeouts.open.max(TOKEN_SEARCH)),
             Self::Batch => None,
         }
     }
@@ -219,13 +226,14 @@ fn wait_for_longer_call(
 fn may_be_queued(call: &Running, limit: Duration, last_return: Option<Instant>, now: Instant) -> bool {
     !call.hangs
         && last_return.is_some_and(|last_return| now < last_return + limit)
-        && now < call.since + call.waited + limit * limits::TOKEN_TURNS_MAX
-        && call.overtaken < limits::TOKEN_OVERTAKEN_MAX
+        && now < call.since + call.waited + limit * TOKEN_TURNS_MAX
+        && call.overtaken < TOKEN_OVERTAKEN_MAX
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::limits;
 
     const MOMENT: Duration = Duration::from_millis(1);
 
@@ -290,7 +298,7 @@ mod tests {
     fn quick_key_generation_excuses_no_more_than_its_own_time() {
         let (calls, start) = (RunningCalls::default(), Clock.now());
         let (_hangs, end) = (calls.begin(Work::Use, start), start + limits::ATTEMPT);
-        for _ in 0..limits::TOKEN_OVERTAKEN_MAX {
+        for _ in 0..TOKEN_OVERTAKEN_MAX {
             drop(calls.begin(Work::Use, start));
         }
         let generate = calls.begin(Work::Generate, end - MOMENT);
@@ -321,13 +329,13 @@ mod tests {
         let (calls, start) = (RunningCalls::default(), Clock.now());
         let _waits = calls.begin(Work::Use, start);
         let step = limits::ATTEMPT / 2;
-        for step_number in 1..limits::TOKEN_TURNS_MAX * 2 {
+        for step_number in 1..TOKEN_TURNS_MAX * 2 {
             drop(calls.begin(Work::Use, start));
             assert_eq!(calls.check_hanging(start + step * step_number), None, "step {step_number}");
         }
         // By now it would have been processed.
         drop(calls.begin(Work::Use, start));
-        let late = limits::ATTEMPT * limits::TOKEN_TURNS_MAX;
+        let late = limits::ATTEMPT * TOKEN_TURNS_MAX;
         assert_eq!(calls.check_hanging(start + late), Some(late));
     }
 
@@ -335,7 +343,7 @@ mod tests {
     fn operations_may_take_turns_to_import_their_keys() {
         let (calls, start) = (RunningCalls::default(), Clock.now());
         let _last = calls.begin(Work::Use, start);
-        let (turn, end) = (limits::IMPORT - MOMENT, start + limits::ATTEMPT * limits::TOKEN_TURNS_MAX);
+        let (turn, end) = (limits::IMPORT - MOMENT, start + limits::ATTEMPT * TOKEN_TURNS_MAX);
         for begin in [start, start + turn, start + turn * 2] {
             let _import = calls.begin(Work::Write, begin);
             assert_eq!(calls.check_hanging(begin), None);
@@ -366,7 +374,7 @@ mod tests {
     fn single_hanging_session_is_detected_on_a_fast_token() {
         let (calls, start) = (RunningCalls::default(), Clock.now());
         let _hangs = calls.begin(Work::Use, start);
-        for _ in 0..limits::TOKEN_OVERTAKEN_MAX {
+        for _ in 0..TOKEN_OVERTAKEN_MAX {
             drop(calls.begin(Work::Use, start));
         }
         assert_eq!(calls.check_hanging(start + limits::ATTEMPT - MOMENT), None);

@@ -4,6 +4,10 @@ use crate::command::prelude::*;
 use crate::serve::exit_pipe::ExitSender;
 use crate::serve::supervisor;
 use crate::{engine, process, serve};
+use std::time::Duration;
+
+/// A process that has to restart is killed if it has not ended after this time.
+const END_GRACE: Duration = Duration::from_secs(2);
 
 /// How long threads may take to end after the member has stopped.
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
@@ -71,7 +75,7 @@ fn serve_member(global: &Global, parent: u32, again: bool) -> Result<()> {
     let runtime = runtime(true)?;
     let result = runtime.block_on(serve::serve(&config, again));
     // A thread that waits for a hanging token, or the token's library, must not prevent the exit.
-    process::kill_after(keyraft_core::limits::END_GRACE);
+    process::kill_after(END_GRACE);
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
 }

@@ -16,6 +16,8 @@ use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Mutex;
 
+/// The body of a request to the dashboard, bytes.
+const DASHBOARD_BODY_MAX_BYTES: usize = 256;
 const HTML: &str = "text/html; charset=utf-8";
 
 /// The name, type and content of each file of the page.
@@ -84,7 +86,7 @@ pub(super) fn router(server: Arc<Server>) -> Router {
     }
     router
         .fallback(async || (StatusCode::NOT_FOUND, "open the link that 'keyraft dashboard' has printed\n"))
-        .layer(DefaultBodyLimit::max(limits::DASHBOARD_BODY_MAX_BYTES))
+        .layer(DefaultBodyLimit::max(DASHBOARD_BODY_MAX_BYTES))
         .layer(middleware::from_fn(check_host_and_add_headers))
         .with_state(server)
 }

@@ -6,8 +6,13 @@ use keyraft::operations::status::StatusReport;
 use keyraft::operations::status::gather::gather_partly;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
-use keyraft_core::limits;
 use keyraft_protocol::{CoverageGaps, MemberActivity, PartitionRow, typed};
+use std::time::Duration;
+
+/// How long the dashboard retries one request to the member.
+const DASHBOARD_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long it waits for all answers, including a connection to a member that hangs.
+const DASHBOARD_REFRESH_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The status, and the lists that only the page has. A list that failed has its reason, and the page shows the others.
 pub(crate) struct Snapshot {
@@ -20,7 +25,7 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// An error if the member gives no status or no health reports, without which the health is not known.
     pub async fn fetch(client: &MemberClient) -> Result<Self> {
-        let limit = limits::DASHBOARD_REFRESH_TIMEOUT;
+        let limit = DASHBOARD_REFRESH_TIMEOUT;
         tokio::time::timeout(limit, Self::ask(client)).await.unwrap_or_else(|_| {
             let what = format!("the member did not answer within {} s", limit.as_secs());
             Err(CommandError::new(Exit::Unreachable, what, "check its process"))
@@ -28,7 +33,7 @@ impl Snapshot {
     }
 
     async fn ask(client: &MemberClient) -> Result<Self> {
-        let client = Requests::new(client, limits::DASHBOARD_REQUEST_TIMEOUT);
+        let client = Requests::new(client, DASHBOARD_REQUEST_TIMEOUT);
         let answers = async { Ok::<_, CommandError>(gather_partly(&client, client.status().await?).await?) };
         // At the same time, because each waits for silent members.
         let (answers, partitions, activity, gaps) = tokio::join!(

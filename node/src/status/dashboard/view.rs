@@ -16,6 +16,9 @@ use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The partitions that the page shows.
+const DASHBOARD_PARTITIONS_MAX: usize = 20;
+
 pub(crate) fn view(snapshot: &Snapshot) -> Value {
     let (report, facts, shares) = (&snapshot.report, &snapshot.report.facts, load_shares(snapshot));
     let lock = facts.lock.as_ref().map(output::lock_text).unwrap_or_default();
@@ -75,7 +78,7 @@ fn partitions(all: &[PartitionRow]) -> Value {
             percent(Resource::Objects, row.usage.objects).max(percent(Resource::Bytes, row.usage.bytes));
         Reverse((fullest, row.usage.objects))
     });
-    let rows = sorted.into_iter().take(limits::DASHBOARD_PARTITIONS_MAX).map(|row| {
+    let rows = sorted.into_iter().take(DASHBOARD_PARTITIONS_MAX).map(|row| {
         json!({
             "name": row.name.to_string(),
             "objects": [row.usage.objects, row.quotas.get(&Resource::Objects)],

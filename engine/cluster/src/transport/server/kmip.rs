@@ -34,6 +34,11 @@ use tokio_rustls::server::TlsStream;
 use tracing::{debug, error};
 use zeroize::Zeroizing;
 
+/// A connection whose request takes longer than this is closed.
+const KMIP_REQUEST_MAX: Duration = Duration::from_secs(120);
+/// A connection without a request for this long is closed.
+const KMIP_IDLE_MAX: Duration = Duration::from_secs(3600);
+
 /// The settings of the KMIP port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KmipConfig {
@@ -227,7 +232,7 @@ impl Server {
                 () = slot.evicted() => return Ok(()),
             };
             let Some(_call) = slot.count_call(Duration::ZERO) else { return Ok(()) };
-            let response = timeout(limits::KMIP_REQUEST_MAX, session.answer(&request, Clock.unix())).await?;
+            let response = timeout(KMIP_REQUEST_MAX, session.answer(&request, Clock.unix())).await?;
             let write = async {
                 stream.write_all(&response).await?;
                 stream.flush().await
@@ -242,7 +247,7 @@ impl Server {
         origin: &Origin,
     ) -> io::Result<Zeroizing<Vec<u8>>> {
         let mut header = [0; ttlv::HEADER_BYTES];
-        timeout(limits::KMIP_IDLE_MAX, stream.read_exact(&mut header[..1])).await??;
+        timeout(KMIP_IDLE_MAX, stream.read_exact(&mut header[..1])).await??;
         let rest = async {
             stream.read_exact(&mut header[1..]).await?;
             let length = ttlv::request_bytes(header).map_err(|error| {

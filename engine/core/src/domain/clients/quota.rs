@@ -5,6 +5,11 @@ use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
+/// The initial quota of objects. One client cannot fill the group.
+const QUOTA_OBJECTS_DEFAULT: u64 = 200_000;
+/// The initial quota of bytes.
+const QUOTA_DEFAULT_BYTES: u64 = 800 * 1024 * 1024;
+
 /// What a quota limits. The order of the variants is the log format, and their names appear in commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Display)]
 #[display(rename_all = "lowercase")]
@@ -29,8 +34,8 @@ impl Resource {
     /// The quota if no operator has set one.
     pub fn initial_quota(self) -> u64 {
         match self {
-            Self::Objects => limits::QUOTA_OBJECTS_DEFAULT,
-            Self::Bytes => limits::QUOTA_DEFAULT_BYTES,
+            Self::Objects => QUOTA_OBJECTS_DEFAULT,
+            Self::Bytes => QUOTA_DEFAULT_BYTES,
             Self::Connections => limits::CONNECTIONS_EACH_APPLICATION_MAX as u64,
             Self::Calls => UNLIMITED,
         }

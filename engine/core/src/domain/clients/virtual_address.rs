@@ -1,11 +1,13 @@
 //! Virtual addresses: IP addresses that move between members. The order of fields and variants is the log format.
 
 use crate::domain::ids::MemberId;
-use crate::limits;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+
+/// Length of the name of a network interface in Linux, bytes.
+const INTERFACE_NAME_MAX_BYTES: usize = 15;
 
 /// An IP address that one member holds at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
@@ -68,7 +70,7 @@ impl VirtualAddress {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         if !self.interface.starts_with(|c: char| c.is_ascii_alphanumeric())
             || !self.interface.chars().all(is_allowed)
-            || self.interface.len() > limits::INTERFACE_NAME_MAX_BYTES
+            || self.interface.len() > INTERFACE_NAME_MAX_BYTES
         {
             return Err("the interface must be a name that 'ip link' shows, such as eth0");
         }

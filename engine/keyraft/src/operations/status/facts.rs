@@ -12,7 +12,6 @@ use keyraft_client::domain::{
 };
 use keyraft_client::escape::line as printable;
 use keyraft_client::fields;
-use keyraft_client::limits::EXPIRY_WARNING;
 use keyraft_client::protocol::{
     BackupStatus, CeremonyStatus, Expiry, ExpiryKind, GenerationStatus, GroupStatus, KeyCounts, LockStatus,
     SmkStatus,
@@ -20,6 +19,10 @@ use keyraft_client::protocol::{
 use keyraft_client::time_format::{format_duration, format_utc};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// `status` announces the end of a certificate this long before, like the alert KeyraftCertificateExpires.
+const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 86_400);
 
 /// How many of the certificates of clients the status names. A group can have thousands.
 pub const CLIENTS_NAMED_MAX: usize = 20;

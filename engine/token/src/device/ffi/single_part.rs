@@ -9,6 +9,8 @@ use cryptoki_sys::{CKK_RSA, CKM_EDDSA, CKR_BUFFER_TOO_SMALL, CKR_FUNCTION_NOT_SU
 use keyraft_core::domain::{Mechanism, SupportedMechanism};
 use zeroize::Zeroizing;
 
+/// The longest signature, bytes: SLH-DSA with a parameter set 256f (FIPS 205).
+const SIGNATURE_MAX_BYTES: usize = 49_856;
 const ED25519_SIGNATURE_BYTES: usize = 64;
 /// Without RSA, the most that an operation adds is a signature on P-521. All of a buffer has to be wiped.
 const SHORT_OVERHEAD_BYTES: usize = 512;
@@ -69,7 +71,7 @@ impl Session {
             }
         }
         let capacity = match SupportedMechanism::find(mechanism.number) {
-            Some(row) if row.is_post_quantum() => keyraft_core::limits::SIGNATURE_MAX_BYTES,
+            Some(row) if row.is_post_quantum() => SIGNATURE_MAX_BYTES,
             Some(row) if row.key_type != CKK_RSA => data.len() + SHORT_OVERHEAD_BYTES,
             _ => data.len() + OUTPUT_OVERHEAD_BYTES,
         };

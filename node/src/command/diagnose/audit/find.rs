@@ -11,6 +11,9 @@ use keyraft_core::domain::{AttributeType, KeyAlgorithm};
 use keyraft_engine::audit::{Gap, GapKind, KeyInUse, Record, sha256_hex, share};
 use std::collections::BTreeSet;
 
+/// The certificate, CRL or signature that `audit find` reads, bytes.
+const AUDIT_DOCUMENT_MAX_BYTES: usize = 256 << 20;
+
 /// Options of `audit find`.
 #[derive(Debug, Args)]
 pub struct AuditFind {
@@ -162,7 +165,7 @@ impl AuditFind {
 
     fn read_files(&self) -> Result<(Signed, Search)> {
         let help = "name a file with one certificate, CRL or signature";
-        let file = streams::read_or_advise(Some(&self.file), limits::AUDIT_DOCUMENT_MAX_BYTES, help)?;
+        let file = streams::read_or_advise(Some(&self.file), AUDIT_DOCUMENT_MAX_BYTES, help)?;
         let signed = Signed::parse(&file)
             .map_err(|why| CommandError::usage(format!("{} {why}", self.file.display()), help))?;
         let data = match (&signed.content, &self.data) {

@@ -18,6 +18,9 @@ use keyraft_engine::member::data_dir;
 use keyraft_protocol::{AuditHead, HeldAuditHeads};
 use std::io::IsTerminal;
 
+/// How often `audit verify` begins again because the member has deleted its oldest file meanwhile.
+const AUDIT_VERIFY_RETRIES: usize = 3;
+
 /// Verify, export or search the record of logins, changes and uses of keys
 #[derive(Debug, Subcommand)]
 pub enum AuditCommand {
@@ -249,7 +252,7 @@ async fn verify_with_heads(
 ) -> Result<(Verification, Holders)> {
     let oldest_file =
         || audit::list_files(dir).map(|files| files.first().map(|file| file.first)).map_err(read_error(dir));
-    let mut retries = 0..limits::AUDIT_VERIFY_RETRIES;
+    let mut retries = 0..AUDIT_VERIFY_RETRIES;
     loop {
         let oldest = oldest_file()?;
         let holders = client.request(typed::audit_heads(member)).await?;

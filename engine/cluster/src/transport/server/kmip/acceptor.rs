@@ -15,11 +15,15 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{AlertDescription as Alert, Error, PeerIncompatible as Lacks, ServerConfig};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::info;
+
+/// The TLS handshake. Management controllers and busy JVMs need several seconds.
+const KMIP_HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct Acceptor {
     tls: TlsAcceptor,
@@ -49,7 +53,7 @@ impl Acceptor {
             let _ = timeout(limits::CONNECT, self.certificate.wait_until_issued()).await;
             Some(self.tls.accept(stream).await)
         };
-        match timeout(limits::KMIP_HANDSHAKE_MAX, handshake).await {
+        match timeout(KMIP_HANDSHAKE_MAX, handshake).await {
             Ok(Some(Ok(stream))) => {
                 if stream.get_ref().1.peer_certificates().is_none() {
                     self.log("the client sent no certificate", "see 'keyraft client add --help'", origin);
@@ -59,7 +63,7 @@ impl Acceptor {
             Ok(Some(Err(error))) => self.log(explain(&error), &error.to_string(), origin),
             Ok(None) => {}
             Err(_) => {
-                let limit = format!("the timeout is {} s", limits::KMIP_HANDSHAKE_MAX.as_secs());
+                let limit = format!("the timeout is {} s", KMIP_HANDSHAKE_MAX.as_secs());
                 self.log("it timed out, because the client was silent or too slow", &limit, origin);
             }
         }

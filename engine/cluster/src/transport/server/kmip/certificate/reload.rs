@@ -5,11 +5,14 @@ use crate::blocking::spawn_blocking;
 use crate::transport::pki;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
-use keyraft_core::limits;
 use keyraft_protocol::{Expiry, ExpiryKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tracing::warn;
+
+/// How often a member looks whether the files of `kmip_certificate` and `kmip_key` have changed.
+const KMIP_FILES_POLL: Duration = Duration::from_secs(1);
 
 impl KmipCertificate {
     /// Reads the operator's files again whenever they change. Never returns.
@@ -35,7 +38,7 @@ impl KmipCertificate {
                 }
                 None => {}
             }
-            tokio::time::sleep(limits::KMIP_FILES_POLL).await;
+            tokio::time::sleep(KMIP_FILES_POLL).await;
         }
     }
 
