@@ -8,7 +8,7 @@ pub mod seal_pin; // `token seal-pin`
 use errors::{data_dir_error, start_error, storage_error};
 use keyraft_core::bounded_read;
 use new_member::check_address_free;
-pub use new_member::{NewMember, already_created, clear_attempt, existing_member, must_rejoin};
+pub use new_member::{NewMember, already_created, clear_attempt, confirm_join, existing_member, must_rejoin};
 
 use crate::config::{Config, secret_files};
 use crate::exit::{CommandError, Exit, Result};

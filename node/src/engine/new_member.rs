@@ -6,6 +6,7 @@ use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::inputs::Inputs;
 use keyraft::operations::ensure::{self, Ensured, NewToken, Origin, SetupError};
+use keyraft_custody::admission::Invitation;
 use keyraft_engine::member::{MemberConfig, StartError, data_dir, setup_attempt};
 use keyraft_token::{Pin, TokenError};
 use std::io::ErrorKind;
@@ -89,6 +90,11 @@ pub fn already_created(config: &Config, joins: bool) -> Result<Option<CreatedMem
         return Ok(None);
     }
     existing_member(config).map(Some)
+}
+
+/// An error if the interrupted run has joined another group than that of this invitation.
+pub fn confirm_join(config: &Config, invitation: &Invitation) -> Result<()> {
+    keyraft_engine::member::confirm_join(&config.data, invitation.group).map_err(start_error)
 }
 
 /// True if the member was removed, and its configuration lets it join again.

@@ -132,11 +132,17 @@ fn repeated_join_refuses_the_invitation_of_another_group() {
     }
     let line = "join first --create-token --token-so-pin-file so-pin";
     b.interrupt_at_output(line);
+    // The token exists, so no repetition needs this PIN.
+    fs::remove_file(b.path("so-pin")).expect("deletes");
     b.expect_error(
         "join other --create-token --token-so-pin-file so-pin",
         4,
         "this invitation is from group",
     );
+    fs::copy(b.path("data/attempt"), b.path("attempt")).expect("copies");
+    assert_eq!(b.json(line)["group"], first.json("status")["group"]);
+    // The same interruption, after which the used invitation was deleted.
+    fs::rename(b.path("attempt"), b.path("data/attempt")).expect("moves");
     fs::remove_file(b.path("first")).expect("deletes");
     assert_eq!(b.json(line)["group"], first.json("status")["group"]);
 }

@@ -28,9 +28,13 @@ impl Action for Join {
         let config = self.prepare_offline(global)?;
         let interrupted = engine::already_created(&config, true)?;
         let created = match (interrupted, engine::read_invitation(&self.invitation)) {
+            // Nothing is left to create, so the token's PINs and a free port are not needed.
+            (Some(created), Ok(invitation)) => {
+                engine::confirm_join(&config, &invitation).map(|()| created)?
+            }
             // The invitation is used up, so its file may have been deleted.
             (Some(created), Err(_)) => created,
-            (_, invitation) => {
+            (None, invitation) => {
                 let mut inputs = Inputs::default();
                 let invitation = inputs.take(invitation);
                 let so_pin = inputs.take(new_token_so_pin(&self.token)).flatten();
