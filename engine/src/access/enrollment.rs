@@ -6,9 +6,11 @@ use crate::transport::pki::{self, PkiError};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{CertificateUse, ClientChange, KeyIssuer, ManagementChange};
 use keyraft_core::events::Event;
+use keyraft_core::limits::CERTIFICATE_LIFE;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, CertificateSource, Change, Enrollment, EnrollmentPurpose, FailureKind,
 };
+use std::time::Duration;
 use tracing::info;
 
 impl Access {
@@ -27,12 +29,13 @@ impl Access {
         let certificate = match source {
             CertificateSource::Existing(certificate) => certificate,
             CertificateSource::Issue { public_key, subject, days } => {
-                // The module gets its renewals from the members' CA, which heads its authority.pem.
-                let (issuer, issuer_key) = match used_by {
-                    CertificateUse::Module => {
-                        (authority.certificate.clone(), self.authority_key(&authority)?)
-                    }
-                    CertificateUse::Both | CertificateUse::Kmip => self.kmip_issuer()?,
+                // The module gets its renewals from the members' CA, which heads its authority.pem. A certificate that is
+                // to last longer than those must outlive rotations, as the KMIP CA does.
+                let life = Duration::from_hours(24 * u64::from(days));
+                let (issuer, issuer_key) = match used_by == CertificateUse::Module && life <= CERTIFICATE_LIFE
+                {
+                    true => (authority.certificate.clone(), self.authority_key(&authority)?),
+                    false => self.kmip_issuer()?,
                 };
                 issue((&issuer, &issuer_key), (self.cx.group, &name), &public_key, subject.as_deref(), days)
                     .map_err(bad_request)?

@@ -119,7 +119,7 @@ impl Executor<'_> {
             Request::Enroll(enrollment) => self.enroll(enrollment).await?,
             Request::AddClient { name, new, is_for_kmip } => {
                 let (out, options) = (&self.folder(name)?, &CertificateOptions::default());
-                let folder = Folder { name, out, is_for_kmip: *is_for_kmip, options };
+                let folder = Folder { name, out, is_for_kmip: *is_for_kmip, is_plain: false, options };
                 self.warnings
                     .extend(folder.enroll(client, EnrollmentPurpose::Add(new.clone())).await?.warnings);
             }

@@ -65,7 +65,8 @@ fn purpose_of(add: &ClientAdd) -> EnrollmentPurpose {
 pub(crate) async fn add_or_replace(client: Requests<'_>, add: &ClientAdd) -> Result<CommandOutput> {
     let ClientAdd { name, options, .. } = add;
     let out = &add.out.clone().unwrap_or_else(|| name.to_string().into());
-    Folder { name, out, is_for_kmip: add.kmip, options }.enroll(client, purpose_of(add)).await
+    let is_plain = !add.kmip && add.keys.is_none() && *options == CertificateOptions::default();
+    Folder { name, out, is_for_kmip: add.kmip, is_plain, options }.enroll(client, purpose_of(add)).await
 }
 
 /// `client add` for an officer of `default`.

@@ -63,6 +63,8 @@ pub(crate) struct Folder<'a> {
     pub name: &'a Name,
     pub out: &'a Path,
     pub is_for_kmip: bool,
+    /// True for `client add` without any option for KMIP, whose certificate the module renews.
+    pub is_plain: bool,
     pub options: &'a CertificateOptions,
 }
 
@@ -74,19 +76,22 @@ impl Folder<'_> {
         let password = password.transpose()?;
         let status = client.status().await?;
         let previous = record(&client, &status, name).await?.and_then(|it| it.details.certificate);
-        let used_by = self.used_by(&purpose, previous.as_ref());
+        let is_plain = self.is_plain && previous.as_ref().is_none_or(|it| it.used_by != CertificateUse::Kmip);
+        let (used_by, default_days) = match is_plain {
+            true => (CertificateUse::Module, MODULE_DAYS),
+            false => (self.used_by(&purpose, previous.as_ref()), DEFAULT_DAYS),
+        };
+        // The change can revoke the client's old key, so no request may stand between it and the new folder.
+        let contents = read_contents(client, name, &purpose).await?;
         let kmip_servers = client.request(typed::certificates()).await?.ports;
-        let (source, key) = self.source(previous, used_by)?;
+        let (source, key) = self.source(previous, default_days)?;
 
         let enrollment = Enrollment { name: name.clone(), purpose, source, used_by };
         let (certificate, topology) = match (client.objects()?.enroll(&enrollment).await, &key) {
             (Err(failure), Some(key)) => return Err(key.fail(failure)),
             (answer, _) => answer?,
         };
-        let finish = async {
-            let details = record(&client, &status, name).await?.unwrap_or_default().details;
-            let contents =
-                FolderContents::read(&client.objects()?, &partitions_of(&client, name).await?).await?;
+        let write = || {
             let authorities = &contents.kmip_authorities;
             let mut files = vec![NewFile::public(CERTIFICATE, to_pem("CERTIFICATE", &certificate))];
             if used_by == CertificateUse::Kmip && !out.join(CONFIG).exists() {
@@ -103,23 +108,29 @@ impl Folder<'_> {
                 files.extend(pkcs12_files(name, [key.key(), &certificate, issuer], password)?);
             }
             let names = files.iter().map(|file| file.name).chain(key.as_ref().map(|_| KEY));
-            let shown = names.map(|file| (meaning(file), out.join(file))).collect();
+            let shown: Vec<_> = names.map(|file| (meaning(file), out.join(file))).collect();
             match key {
                 Some(key) => key.complete(&files)?,
                 None => self.update(files, &certificate)?,
             }
-            Ok(enrolled_client(&EnrolledClient {
-                enrollment,
-                details,
-                folder: out,
-                files: shown,
-                contents,
-                kmip_servers,
-            }))
+            Ok(shown)
         };
         let help =
             "the group has the new certificate. To complete the folder, run the same command again".into();
-        finish.await.map_err(|error: CommandError| CommandError { help, ..error })
+        let files = write().map_err(|error: CommandError| CommandError { help, ..error })?;
+        let after = record(&client, &status, name).await.map_err(|failure| CommandError {
+            help: format!("the folder {} is complete: see 'keyraft client show {name}'", out.display()),
+            ..failure.into()
+        })?;
+        let details = after.unwrap_or_default().details;
+        Ok(enrolled_client(&EnrolledClient {
+            enrollment,
+            details,
+            folder: out,
+            files,
+            contents,
+            kmip_servers,
+        }))
     }
 
     fn used_by(&self, purpose: &EnrollmentPurpose, previous: Option<&ClientCertificate>) -> CertificateUse {
@@ -139,9 +150,8 @@ impl Folder<'_> {
     fn source(
         &self,
         previous: Option<ClientCertificate>,
-        used_by: CertificateUse,
+        default_days: u16,
     ) -> Result<(CertificateSource, Option<NewCredentials>)> {
-        let default_days = if used_by == CertificateUse::Module { MODULE_DAYS } else { DEFAULT_DAYS };
         let (days, password) =
             (self.options.days.unwrap_or(default_days), self.options.password_file.as_deref());
         if let Some(path) = &self.options.certificate {
@@ -195,6 +205,23 @@ impl Folder<'_> {
         });
         Ok(files.iter().try_for_each(|file| file.write(self.out))?)
     }
+}
+
+/// A partition that the enrollment creates is for KMIP, and its token is not named.
+async fn read_contents(
+    client: Requests<'_>,
+    name: &Name,
+    purpose: &EnrollmentPurpose,
+) -> Result<FolderContents> {
+    let partitions = match purpose {
+        EnrollmentPurpose::Add(new) => {
+            let mut rows = client.request(typed::partitions()).await?;
+            rows.retain(|row| Some(&row.name) == new.partition.as_ref());
+            rows
+        }
+        EnrollmentPurpose::Renew { .. } => partitions_of(&client, name).await?,
+    };
+    Ok(FolderContents::read(&client.objects()?, &partitions).await?)
 }
 
 /// Certificates (DER) as a PEM file.

@@ -209,7 +209,7 @@ impl Action for ClientCommand {
         match self {
             Self::Add(options) => add_or_replace(client, options).await,
             Self::Renew { name, out, overlap, kmip, options } => {
-                let folder = Folder { name, out, is_for_kmip: *kmip, options };
+                let folder = Folder { name, out, is_for_kmip: *kmip, is_plain: false, options };
                 folder.enroll(client, EnrollmentPurpose::Renew { overlap_seconds: *overlap }).await
             }
             Self::Quota(quota) => quota.run(client, global).await,

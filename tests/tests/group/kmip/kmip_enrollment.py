@@ -213,6 +213,14 @@ def watch():
         run(f"client set {client} --login certificate")
     run("client renew web --key-type rsa:2048 --out web2")
     assert lists_key("web") and lists_key("web2")
+    # Only a plain `client add` counts on the module's renewals.
+    run("client add readable --keys readable --out readable")
+    run("client add short --out short")
+    Path("kmip-ca.pem").write_text(run("client authority --kmip")["authority"])
+    tool(f"openssl x509 -in readable/certificate.pem -checkend {3600 * 86400}")
+    tool("openssl verify -CAfile kmip-ca.pem readable/certificate.pem")
+    end = tool("openssl x509 -in short/certificate.pem -noout -enddate").strip().removeprefix("notAfter=")
+    assert round((ssl.cert_time_to_seconds(end) - datetime.now(UTC).timestamp()) / 86400) == 180
     assert [shown(client)["expires"] for client in ("web", "plain")] == [None, None]
     until(lambda: Connection("plain", member=1).locate() and shown("plain")["expires"])
     assert (days_until(shown("plain")["expires"]), shown("plain")["keys"]) == (180, "protected")
