@@ -1,6 +1,7 @@
 //! Requests that may fail without stopping their caller, and requests at the same time.
 
 use super::request;
+use keyraft_client::domain::Feature;
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::typed::TypedRequest;
 use keyraft_client::protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus};
@@ -33,7 +34,9 @@ pub async fn request_if_allowed<T>(
     group: &GroupStatus,
     typed: TypedRequest<T>,
 ) -> Result<Option<T>, ApiError> {
-    if !group.supports(typed.request.info().feature) {
+    // A group that awaits its upgrade lacks even `Base`, but answers the diagnostics that `member remove` needs.
+    let feature = typed.request.info().feature;
+    if feature != Feature::Base && !group.supports(feature) {
         return Ok(None);
     }
     match request(client, typed).await {

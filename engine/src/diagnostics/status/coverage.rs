@@ -92,11 +92,12 @@ impl Diagnostics {
         let failures = join_all(self.cx.members().into_iter().map(ask));
         let (failures, own_keys) = tokio::join!(biased; failures, Box::pin(self.own_keys()));
         let failures = BTreeMap::from_iter(failures);
-        let (state, index) = (self.cx.state.read(State::clone), self.index.clone());
+        let state = self.cx.state.read(State::clone);
+        let (index, is_complete) = self.index_of(&state).await?;
         // Otherwise a member's health report counts the keys that it lacks.
         let is_allowed = state.options().partial_keys == PartialKeys::Allow;
-        let silent =
-            failures.iter().filter(|(_, all)| is_allowed && all.is_none()).map(|(id, _)| *id).collect();
+        let silent = failures.iter().filter(|(_, all)| is_allowed && all.is_none()).map(|(id, _)| *id);
+        let silent = silent.chain((!is_complete).then_some(self.cx.me)).collect();
         let may_lack =
             self.progress.may_have_partial_keys() || failures.values().flatten().any(|all| !all.is_empty());
         let has_failed = move |member, object| matches!(failures.get(&member), Some(Some(all)) if all.contains_key(&object));
@@ -104,6 +105,27 @@ impl Diagnostics {
         let found = search.await.map_err(internal)?;
         let rows = own_keys.dependencies().chain(found.rows).collect();
         Ok(Answer::Dependencies(Dependencies { rows, silent, ..found }))
+    }
+
+    /// The index of objects, and whether every envelope could be read for it. While the group awaits its upgrade, the
+    /// reconciler has not filled the member's own index, but `member remove` must know which keys only one member holds.
+    async fn index_of(&self, state: &State) -> ApiResult<(Arc<ObjectIndex>, bool)> {
+        if !state.awaits_upgrade() {
+            return Ok((self.index.clone(), true));
+        }
+        let (names, keyring) =
+            (Vec::from_iter(state.objects().map(|(_, row)| row.content)), self.keyring.clone());
+        let read = move || {
+            let (index, mut is_complete) = (ObjectIndex::default(), true);
+            for name in names {
+                match keyring.content(name) {
+                    Ok(content) => index.enter(name.object, name.version, &content),
+                    Err(_) => is_complete = false,
+                }
+            }
+            (Arc::new(index), is_complete)
+        };
+        spawn_blocking(read).await.map_err(internal)
     }
 
     async fn progress_of_all(&self, limit: Duration) -> Vec<MemberProgress> {

@@ -4,15 +4,18 @@
 //! The members know each other's addresses, so they run in network namespaces.
 
 use super::upgrade::tar;
+use keyraft::operations::requests::request_if_allowed;
 use keyraft_core::domain::{Feature, Release};
 use keyraft_node::exit::Exit;
+use keyraft_protocol::typed;
 use keyraft_storage::Storage;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::commands::{remove_member, run, run_json};
+use keyraft_tests::keys::objects;
 use keyraft_tests::network::Network;
 use keyraft_tests::releases::recorded;
 use keyraft_tests::test_application::{TestApplication, client_command, program};
-use keyraft_tests::{Group, eventually, root};
+use keyraft_tests::{Group, STEP_LIMIT, eventually, root};
 use openraft::storage::RaftLogStorage;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -118,7 +121,17 @@ async fn check_gate(group: &Group) {
         let text = run(group, 1, &format!("{line} --timeout 1"), Exit::TryAgain).await;
         assert!(text.contains("until all its members are upgraded"), "{line}: {text}");
     }
-    assert_eq!(group.status(0).await.applied, applied);
+    let status = group.status(0).await;
+    assert_eq!(status.applied, applied);
+
+    // `member remove` takes its warnings from these answers.
+    let member = objects(&group.members[0].socket, STEP_LIMIT);
+    let certificates = request_if_allowed(member.requests(), &status, typed::certificates()).await;
+    assert!(certificates.expect("are answered").is_some());
+    let dependencies = request_if_allowed(member.requests(), &status, typed::dependencies()).await;
+    let dependencies = dependencies.expect("are answered").expect("are asked for");
+    assert!(dependencies.silent.is_empty(), "every envelope is read");
+    assert!(dependencies.rows.is_empty() || dependencies.keys >= 3, "{dependencies:?}");
 }
 
 /// Starts `a` and `b`, and waits until the group has the tail of `a`, and knows their release.
