@@ -4,13 +4,11 @@ use super::Access;
 use crate::transport::client_certificate::{describe, issue};
 use crate::transport::pki::{self, PkiError};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{CertificateUse, ClientChange, KeyIssuer, ManagementChange};
+use keyraft_core::domain::{ClientChange, KeyIssuer, ManagementChange};
 use keyraft_core::events::Event;
-use keyraft_core::limits::CERTIFICATE_LIFE;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, CertificateSource, Change, Enrollment, EnrollmentPurpose, FailureKind,
 };
-use std::time::Duration;
 use tracing::info;
 
 impl Access {
@@ -22,6 +20,7 @@ impl Access {
     ) -> ApiResult<Answer> {
         // The change has times, which differ when the request is repeated.
         let request = self.keyring.request_context(id.request, id.watermark, &enrollment)?;
+        let is_plain = enrollment.is_plain();
         let Enrollment { name, purpose, source, used_by } = enrollment;
         let bad_request = |error: PkiError| ApiError::new(FailureKind::BadRequest, error);
         let refuse = |why: &str| Err(bad_request(PkiError::Certificate(why.into())));
@@ -31,9 +30,7 @@ impl Access {
             CertificateSource::Issue { public_key, subject, days } => {
                 // The module gets its renewals from the members' CA, which heads its authority.pem. A certificate that is
                 // to last longer than those must outlive rotations, as the KMIP CA does.
-                let life = Duration::from_hours(24 * u64::from(days));
-                let (issuer, issuer_key) = match used_by == CertificateUse::Module && life <= CERTIFICATE_LIFE
-                {
+                let (issuer, issuer_key) = match is_plain {
                     true => (authority.certificate.clone(), self.authority_key(&authority)?),
                     false => self.kmip_issuer()?,
                 };

@@ -6,8 +6,8 @@
 use Coverage::{Drawn, DrawnIfReal, Missing, Neutral};
 use keyraft_core::domain::{Certification, ManagementChange, PartitionChange, ServingRole};
 use keyraft_protocol::{
-    BackupRequest, ClientRequest, KeyAdoptionRequest, KeyCopyRequest, KeyManagement, KeyRestoreRequest,
-    KmipAuthorityRequest, LockRequest, ManagementRequest, ScrubRequest, SlotRequest,
+    BackupRequest, ClientRequest, EnrollmentPurpose, KeyAdoptionRequest, KeyCopyRequest, KeyManagement,
+    KeyRestoreRequest, KmipAuthorityRequest, LockRequest, ManagementRequest, ScrubRequest, SlotRequest,
 };
 
 /// What a life does with an operation.
@@ -249,6 +249,11 @@ fn of_management(request: &ManagementRequest) -> Coverage {
         | R::ClientDetails => READS,
         R::AddOperator { .. } | R::Certify { purpose: Certification::ReplaceOperator, .. } => CERTIFIES,
         R::OperatorRoles | R::Retired | R::ClientRecords { .. } => READS,
+        R::Enroll(_, enrollment)
+            if enrollment.is_plain() && matches!(enrollment.purpose, EnrollmentPurpose::Add(_)) =>
+        {
+            Drawn
+        }
         R::Certify { .. } | R::Enroll(..) => Missing("'client add' is drawn only without options"),
     }
 }

@@ -101,6 +101,10 @@ requests! {
                 EnrollmentPurpose::Add(new) => {
                     enroll.with_all(AuditDetails::default().new_client(new)).audited_by_fields("client add")
                 }
+                // Programs read these records, so `client add --replace` has the same whichever request it sends.
+                EnrollmentPurpose::Renew { overlap_seconds: 0 } if enrollment.is_plain() => {
+                    enroll.revoking(true).with("replace", true).with("keep_old", false).audited_by_fields("client add")
+                }
                 EnrollmentPurpose::Renew { overlap_seconds } => enroll
                     .revoking(*overlap_seconds == 0)
                     .with("keep_old_seconds", overlap_seconds)
@@ -144,6 +148,15 @@ pub struct Enrollment {
     pub source: CertificateSource,
     /// What will present it.
     pub used_by: CertificateUse,
+}
+
+impl Enrollment {
+    /// True for `client add` without any option for KMIP. Its certificate is like the renewals that the module gets.
+    pub fn is_plain(&self) -> bool {
+        let days_max = keyraft_core::limits::CERTIFICATE_LIFE.as_secs() / (24 * 60 * 60);
+        self.used_by == CertificateUse::Module
+            && matches!(self.source, CertificateSource::Issue { days, .. } if u64::from(days) <= days_max)
+    }
 }
 
 /// What a certificate is for. The order of the variants is the wire format.

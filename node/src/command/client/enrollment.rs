@@ -75,7 +75,8 @@ impl Folder<'_> {
         let password = options.pkcs12.then(|| files::given_password(options.password_file.as_deref()));
         let password = password.transpose()?;
         let status = client.status().await?;
-        let previous = record(&client, &status, name).await?.and_then(|it| it.details.certificate);
+        let ClientDetails { certificate: previous, keys, .. } =
+            record(&client, &status, name).await?.unwrap_or_default().details;
         let is_plain = self.is_plain && previous.as_ref().is_none_or(|it| it.used_by != CertificateUse::Kmip);
         let (used_by, default_days) = match is_plain {
             true => (CertificateUse::Module, MODULE_DAYS),
@@ -118,11 +119,19 @@ impl Folder<'_> {
         let help =
             "the group has the new certificate. To complete the folder, run the same command again".into();
         let files = write().map_err(|error: CommandError| CommandError { help, ..error })?;
-        let after = record(&client, &status, name).await.map_err(|failure| CommandError {
-            help: format!("the folder {} is complete: see 'keyraft client show {name}'", out.display()),
-            ..failure.into()
-        })?;
-        let details = after.unwrap_or_default().details;
+        let details = match &enrollment.purpose {
+            // Nothing of a plain client ends, so its command needs no further answer.
+            EnrollmentPurpose::Add(new) if is_plain => {
+                ClientDetails { keys: Some(new.keys), ..Default::default() }
+            }
+            EnrollmentPurpose::Renew { .. } if is_plain => ClientDetails { keys, ..Default::default() },
+            _ => {
+                let help =
+                    format!("the folder {} is complete: see 'keyraft client show {name}'", out.display());
+                let after = record(&client, &status, name).await;
+                after.map_err(|failure| CommandError { help, ..failure.into() })?.unwrap_or_default().details
+            }
+        };
         Ok(enrolled_client(&EnrolledClient {
             enrollment,
             details,
