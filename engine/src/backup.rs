@@ -33,7 +33,6 @@ use tracing::{error, info};
 /// The characters of a label that name an object which a backup leaves out.
 const LEFT_OUT_LABEL_CHARS: usize = 64;
 
-/// Sends backups to operators.
 #[derive(derive_new::new)]
 pub(crate) struct Backups {
     cx: Arc<Context>,

@@ -31,13 +31,11 @@ impl Access {
         }
     }
 
-    /// The group's CA.
     pub(super) fn authority(&self) -> ApiResult<Authority> {
         let authority = self.cx.state.read(|state| state.authority().cloned());
         authority.ok_or_else(|| ApiError::new(FailureKind::NotInSync, "this member knows no group yet"))
     }
 
-    /// The CA's private key.
     pub(super) fn authority_key(&self, authority: &Authority) -> ApiResult<Zeroizing<Vec<u8>>> {
         let key = self.keyring.envelope_key(authority.generation)?;
         open_bytes(&key, &authority_context(self.cx.group), &authority.sealed_key).map_err(internal)

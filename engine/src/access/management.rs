@@ -145,7 +145,6 @@ impl Access {
         })
     }
 
-    /// Their details.
     pub fn client_details(&self) -> BTreeMap<ApplicationName, keyraft_core::domain::ClientDetails> {
         self.cx.state.read(|state| {
             state.client_details().map(|(name, details)| (name.clone(), details.clone())).collect()

@@ -5,7 +5,6 @@ use keyraft_protocol::PartitionRow;
 use keyraft_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// All partitions, `default` first.
 pub(crate) fn partition_rows(group: GroupId, state: &State) -> Vec<PartitionRow> {
     let applications = state.applications().all().map(|(name, _)| Principal::of_application(name));
     let clients: BTreeSet<Principal> = applications.chain(state.grants().clients().cloned()).collect();

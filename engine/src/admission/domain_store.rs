@@ -23,13 +23,10 @@ use tracing::warn;
 /// Why the file cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum DomainStoreError {
-    /// The file itself.
     #[error(transparent)]
     File(#[from] AtomicFileError),
-    /// The operating system.
     #[error(transparent)]
     System(#[from] io::Error),
-    /// The token.
     #[error("the token: {0}")]
     Token(#[from] TokenError),
     /// The list in it is invalid.
@@ -86,7 +83,6 @@ impl DomainStore {
         Ok(store)
     }
 
-    /// The current domains.
     pub fn list(&self) -> DomainList {
         self.list.borrow().clone()
     }

@@ -350,7 +350,6 @@ impl Admission {
         Ok(Answer::Invitation(text.to_string()))
     }
 
-    /// Discards the join of a closed connection.
     pub fn forget_join(&self, connection: ConnectionId) {
         self.joins.pending.lock().remove(&connection);
     }

@@ -35,7 +35,6 @@ pub(crate) struct Admission {
     processes: Arc<Processes>,
     primary: Arc<Primary>,
     access: Arc<Access>,
-    /// This member's cloning domains.
     domains: DomainStore,
     #[new(default)]
     joins: Joins,

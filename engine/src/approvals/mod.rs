@@ -25,7 +25,6 @@ use keyraft_protocol::{
 use keyraft_state::{Command, CommandResult, State};
 use std::sync::Arc;
 
-/// The member's side of approvals.
 #[derive(derive_new::new)]
 pub(crate) struct Approvals {
     cx: Arc<Context>,
@@ -40,7 +39,6 @@ pub(crate) struct Approvals {
 pub(crate) struct Unfinished(ApprovalId, ApprovalStep);
 
 impl Unfinished {
-    /// The objects that were approved.
     pub fn objects(&self) -> &[ObjectId] {
         self.1.action.objects()
     }

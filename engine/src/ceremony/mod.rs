@@ -35,7 +35,6 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OnceCell};
 use tracing::{debug, warn};
 
-/// Executes the steps of ceremonies.
 #[derive(derive_new::new)]
 #[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
 pub(crate) struct Ceremonies {

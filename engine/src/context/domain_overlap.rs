@@ -6,7 +6,6 @@ use keyraft_core::events::Event;
 use keyraft_state::{State, SyncState};
 use tracing::warn;
 
-/// The domains of all members.
 pub(crate) fn member_domains(state: &State) -> DomainTable {
     DomainTable(state.members().map(|(id, row)| (id, row.info.domains.clone())).collect())
 }

@@ -68,7 +68,6 @@ impl Context {
         self.consensus.has_leader_contact(limits::MEMBER_DEAD)
     }
 
-    /// The members that this one knows.
     pub fn roster(&self) -> Roster {
         self.state.read(roster_of)
     }
@@ -147,7 +146,6 @@ impl Context {
         }
     }
 
-    /// Commits a command, and returns its result.
     pub async fn propose(&self, command: Command) -> ApiResult<CommandResult> {
         Ok(self.consensus.propose(command).await.map_err(|e| consensus_failure(&e))?.1)
     }

@@ -14,7 +14,6 @@ use keyraft_state::State;
 use std::sync::Arc;
 
 impl Context {
-    /// True if the group uses a feature.
     pub fn supports(&self, feature: Feature) -> bool {
         self.feature_level().supports(feature)
     }
@@ -25,7 +24,6 @@ impl Context {
         self.feature_level().max(announced.feature().level())
     }
 
-    /// The group's feature level.
     pub fn feature_level(&self) -> FeatureLevel {
         self.state.read(State::feature_level)
     }

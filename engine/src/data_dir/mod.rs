@@ -36,14 +36,12 @@ pub struct LockedGeneration {
     pub locked_envelope_key: Vec<u8>,
 }
 
-/// The identity of a member.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The highest feature level of the group that this member has seen.
     pub level: FeatureLevel,
     /// Its group.
     pub group: GroupId,
-    /// Its group's cluster epoch.
     pub epoch: ClusterEpoch,
     /// Its id.
     pub member: MemberId,
@@ -77,12 +75,7 @@ pub enum DataDirError {
     /// The identity file is damaged or has another version.
     #[error("{} cannot be read: {source}. {}", path.display(),
         keyraft_core::group_size::damage_advice(path.parent().unwrap_or(path)))]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        source: CodecError,
-    },
+    Damaged { path: PathBuf, source: CodecError },
     /// This release cannot read the store.
     #[error("{} cannot be used: {source}. Nothing was changed", dir.display())]
     Release {
@@ -93,12 +86,7 @@ pub enum DataDirError {
     },
     /// Other users may read it.
     #[error("{} can be read by others (mode {mode:o}): run chmod 600 on it", path.display())]
-    Open {
-        /// The file.
-        path: PathBuf,
-        /// Its mode.
-        mode: u32,
-    },
+    Open { path: PathBuf, mode: u32 },
     /// The operating system refused.
     #[error("{}: {source}", path.display())]
     Io {

@@ -18,7 +18,6 @@ pub const STAGING_DIR: &str = "migration";
 pub struct OldIdentity {
     /// Its group.
     pub group: GroupId,
-    /// Its group's cluster epoch.
     pub epoch: ClusterEpoch,
     /// Its id.
     pub member: MemberId,

@@ -19,10 +19,8 @@ struct LeaderMonitor {
     silent: u32,
 }
 
-/// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaderChange {
-    /// No change.
     Same,
     /// The first primary since the start.
     First(MemberId),

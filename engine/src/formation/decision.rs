@@ -7,12 +7,9 @@ use keyraft_protocol::{ApiResult, ExpectedGroup, PeerAnswer, SecretBytes};
 use keyraft_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The next step.
 #[derive(Debug)]
 pub enum Decision {
-    /// Create the group.
     Create,
-    /// Join with this invitation.
     Join(SecretBytes, ServingRole),
     /// Ask again, for this reason.
     Wait(String),

@@ -37,7 +37,6 @@ fn other_secret() -> ApiError {
     ApiError::new(FailureKind::Forbidden, "it has another join secret")
 }
 
-/// The answering side.
 #[derive(Clone)]
 pub struct Responder {
     secret: JoinSecret,

@@ -65,7 +65,6 @@ impl Keyring {
         Ok(RequestContext { id, watermark, parameters: std::array::from_fn(|at| mac[at]), generation })
     }
 
-    /// Decrypts an object's record.
     pub fn record(&self, name: ContentKey) -> ApiResult<AttributeRecord> {
         Ok(self.content(name)?.record)
     }
@@ -82,7 +81,6 @@ impl Keyring {
         rows.filter(|row| row.class.is_resident()).map(|row| read(row.content)).collect()
     }
 
-    /// Decrypts an object's content.
     pub fn content(&self, name: ContentKey) -> ApiResult<EnvelopeContent> {
         let envelope = self
             .cx
@@ -155,7 +153,6 @@ impl Keyring {
         ApiError::new(FailureKind::Refused, text)
     }
 
-    /// Encrypts an object's content.
     pub fn seal_content(&self, name: ContentKey, content: &EnvelopeContent) -> ApiResult<Envelope> {
         let (key, nonce) = (self.envelope_key(name.generation)?, random_bytes().map_err(internal)?);
         self.uses.count_envelope(name.generation);

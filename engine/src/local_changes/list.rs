@@ -38,7 +38,6 @@ pub struct ListFull;
 /// An object that was created on one member only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberObject {
-    /// The name of its envelope.
     pub content: ContentKey,
     /// Its content, encrypted under that name.
     pub envelope: Envelope,
@@ -70,7 +69,6 @@ pub struct LocalChangeList {
 }
 
 impl LocalChangeList {
-    /// True if the list belongs to this member.
     pub fn is_of(&self, group: GroupId, member: MemberId) -> bool {
         (self.group, self.member) == (group, member)
     }
@@ -113,7 +111,6 @@ impl LocalChangeList {
         Ok(())
     }
 
-    /// One object.
     pub fn object(&self, object: ObjectId) -> Option<&MemberObject> {
         self.objects.get(&object)
     }
@@ -189,7 +186,6 @@ impl LocalChangeList {
         self.recent_deletions.contains(&request)
     }
 
-    /// True if there are no changes.
     pub fn is_empty(&self) -> bool {
         self.created().next().is_none() && self.deleted.is_empty()
     }

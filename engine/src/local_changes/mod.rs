@@ -26,17 +26,11 @@ const FILE: &str = "direct";
 /// Why the list cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalChangesError {
-    /// The file.
     #[error(transparent)]
     File(#[from] AtomicFileError),
     /// An object in it cannot be decrypted.
     #[error("object {object} cannot be decrypted: {source}")]
-    Sealed {
-        /// The object.
-        object: ObjectId,
-        /// The reason.
-        source: EnvelopeError,
-    },
+    Sealed { object: ObjectId, source: EnvelopeError },
     /// The list has changed since it was read.
     #[error("another local change on this member was saved first: try again")]
     Superseded,

@@ -58,9 +58,7 @@ impl SendRequest for Engine {
     }
 }
 
-/// The environment of a member.
 pub struct Environment {
-    /// Its clocks.
     pub clock: MemberClock,
     /// Creates the connections to the other members.
     pub peers: CreatePeers,
@@ -69,7 +67,6 @@ pub struct Environment {
 /// Creates connections to the members in a directory, which prove these keys.
 type CreatePeers = Box<dyn FnOnce(Arc<dyn Directory>, Option<Arc<EnvelopeKeys>>) -> Arc<dyn Peers> + Send>;
 
-/// The listeners of a member.
 struct Listeners {
     listener: TcpListeners,
     virtual_listeners: VirtualListeners,
@@ -298,12 +295,10 @@ impl Engine {
         done.map_err(|error| crate::context::consensus_failure(&error))
     }
 
-    /// This member's id.
     pub fn member(&self) -> MemberId {
         self.service.0.cx.me
     }
 
-    /// Its token.
     pub fn token(&self) -> Token {
         self.service.0.token.clone()
     }

@@ -28,7 +28,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The settings of a new group.
 #[derive(Clone, Debug, Default)]
 pub struct InitGroup {
     /// The virtual token's label.
@@ -37,7 +36,6 @@ pub struct InitGroup {
     pub recovery_key: Option<Vec<u8>>,
     /// How keys get from one token to the others. It cannot be changed later.
     pub replication: Replication,
-    /// The initial options.
     pub options: Options,
     /// The virtual token's user PIN. Without one, nobody can log in.
     pub user_pin: Option<SecretBytes>,

@@ -32,13 +32,11 @@ fn capabilities_for_any_group(token: &Token) -> TokenCapabilities {
     token.profile().at_level(Feature::Base.level())
 }
 
-/// The result of a join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JoinReport {
     /// The group.
     pub group: GroupId,
-    /// This member.
     pub member: MemberId,
     /// What depends on some of the members from now on.
     pub dependencies: Dependencies,

@@ -63,12 +63,10 @@ pub use token_reopening::TokenProbe;
 
 pub use crate::requests::Service;
 
-/// The configuration of a member.
 #[derive(Clone)]
 pub struct MemberConfig {
     /// Its data directory.
     pub dir: PathBuf,
-    /// Its display name.
     pub name: String,
     /// Where it listens for members.
     pub listen: SocketAddr,
@@ -80,11 +78,9 @@ pub struct MemberConfig {
     pub socket_users: Vec<u32>,
     /// Its KMIP port, if it has one.
     pub kmip: Option<KmipConfig>,
-    /// Its token.
     pub token: TokenConfig,
     /// The cloning domain with which it joins, and recovers from the loss of its token.
     pub domain: Domain,
-    /// Raft's timing.
     pub timings: Timings,
     /// Network interfaces whose state is considered when the primary is selected.
     pub monitored_interfaces: Vec<String>,
@@ -95,7 +91,6 @@ pub struct MemberConfig {
 /// Why a member cannot be created or started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data directory.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     /// The backup or the store is of a feature level that this release does not support.
@@ -113,7 +108,6 @@ pub enum StartError {
          it away and repeat 'keyraft domain add'"
     )]
     Domains(#[source] DomainStoreError),
-    /// The token.
     #[error("the token: {0}")]
     Token(#[from] TokenError),
     /// The token holds no SMK of this group.
@@ -122,32 +116,22 @@ pub enum StartError {
          emptied or was replaced. It was not changed. Run 'keyraft recover' to restore the group's keys to \
          it, or connect the right token"
     )]
-    SmkAbsent {
-        /// The generation.
-        generation: Generation,
-        /// The group.
-        group: keyraft_core::domain::GroupId,
-    },
+    SmkAbsent { generation: Generation, group: keyraft_core::domain::GroupId },
     /// The token holds another group's SMK.
     #[error(
         "the token has a storage master key (SMK) {generation} that does not belong to this group: it may be \
          another group's token. It was not changed. Connect the right token, or use an empty one and run \
          'keyraft recover'"
     )]
-    SmkForeign {
-        /// The generation.
-        generation: Generation,
-    },
+    SmkForeign { generation: Generation },
     /// The token cannot decrypt the envelope keys.
     #[error(
         "the token cannot decrypt this data directory: {0}. Connect the token that belongs to it. If that \
          token is lost, run 'keyraft recover' with a new one"
     )]
     Locked(TokenError),
-    /// Raft.
     #[error("Raft: {0}")]
     Consensus(#[from] ConsensusError),
-    /// Certificates.
     #[error("certificates: {0}")]
     Pki(#[from] pki::PkiError),
     /// A listener cannot be opened.
@@ -155,13 +139,11 @@ pub enum StartError {
     Listen {
         /// Its address.
         address: String,
-        /// The operating system's error.
         source: std::io::Error,
     },
     /// The group refused, or did not answer.
     #[error("{0}")]
     Group(#[from] keyraft_protocol::ApiError),
-    /// The admission handshake.
     #[error("the handshake failed: {0}")]
     Handshake(#[from] keyraft_custody::admission::HandshakeError),
     /// No member at the invitation's addresses could admit this member.
@@ -192,7 +174,6 @@ pub enum StartError {
          They were not changed. Restore to another token"
     )]
     TokenHasOtherKeys,
-    /// A backup file.
     #[error(transparent)]
     Backup(#[from] keyraft_custody::backup::BackupError),
     /// The token cannot unwrap with the recovery key.
@@ -272,12 +253,7 @@ pub enum StartError {
          accept that with --accept-token{}{}", keyraft_core::domain::list_ways_out(.ways_out),
         if .name.starts_with('-') { "=" } else { " " }, keyraft_core::escape::shell_word(.name)
     )]
-    TokenNotAccepted {
-        /// The member's name.
-        name: String,
-        /// The ways out.
-        ways_out: std::collections::BTreeSet<keyraft_core::domain::WayOut>,
-    },
+    TokenNotAccepted { name: String, ways_out: std::collections::BTreeSet<keyraft_core::domain::WayOut> },
     /// A majority is alive.
     #[error(
         "force-quorum is not needed: a quorum is reachable with {}. Start this member with 'keyraft serve'. \
@@ -411,5 +387,4 @@ fn member_info(
     }
 }
 
-/// The first member's id.
 pub const FIRST_MEMBER: MemberId = MemberId(1);

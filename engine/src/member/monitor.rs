@@ -11,7 +11,6 @@ use std::sync::{Arc, Weak};
 #[derive(Clone)]
 pub struct Monitor(Weak<Dispatcher>);
 
-/// Status of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
     /// The member; None once it has stopped.
@@ -29,7 +28,6 @@ impl Monitor {
         Self(Arc::downgrade(member))
     }
 
-    /// The current status.
     pub fn health(&self) -> Health {
         match self.0.upgrade() {
             Some(member) => Health {

@@ -22,12 +22,10 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 use tracing::{info, warn};
 
-/// The answers of one member.
 #[derive(Clone, Copy, Debug)]
 struct Row {
     /// When it last answered that it serves as an active member. None once it answered that it does not.
     serving: Option<Instant>,
-    /// True once it has answered.
     has_answered: bool,
     /// The earliest time of the next request.
     next: Instant,

@@ -17,7 +17,6 @@ impl Default for CallerTable {
 }
 
 impl CallerTable {
-    /// Records a call.
     pub fn record(&mut self, client: &Principal, process: u64, now: Instant) {
         self.0.insert(client, process, now, ());
     }

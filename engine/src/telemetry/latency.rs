@@ -26,7 +26,6 @@ struct Inner {
 }
 
 impl Latency {
-    /// Adds a duration.
     pub fn observe(&self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = BOUNDS_MICROS.partition_point(|bound| *bound < micros);

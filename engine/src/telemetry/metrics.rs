@@ -19,10 +19,8 @@ macro_rules! labels {
         pub enum $name { $($(#[$doc])* $variant,)* }
 
         impl $name {
-            /// All values.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// Its label.
             pub const fn label(self) -> &'static str {
                 match self { $(Self::$variant => $label,)* }
             }
@@ -31,19 +29,14 @@ macro_rules! labels {
 }
 
 labels! {
-    /// The kind of an operation.
     Kind {
         /// C_Sign and C_SignRecover.
         Sign = "sign",
         /// C_Verify and C_VerifyRecover.
         Verify = "verify",
-        /// C_Encrypt.
         Encrypt = "encrypt",
-        /// C_Decrypt.
         Decrypt = "decrypt",
-        /// C_WrapKey.
         Wrap = "wrap",
-        /// C_GenerateRandom.
         Random = "random",
         /// Generation of a key in the token.
         Create = "create",
@@ -51,13 +44,10 @@ labels! {
         Import = "import",
         /// Change of an object's attributes.
         Change = "change",
-        /// Deletion.
         Delete = "delete",
         /// Searches and lists.
         Find = "find",
-        /// Reading an object.
         Read = "read",
-        /// C_Login.
         Login = "login",
         /// PINs and login tickets, except logins.
         Pin = "pin",
@@ -69,9 +59,7 @@ labels! {
 }
 
 labels! {
-    /// The result of an operation.
     OperationResult {
-        /// Success.
         Ok = "ok",
         /// An error that a retry would repeat at any member.
         Refused = "refused",
@@ -85,7 +73,6 @@ labels! {
 type Label = [(&'static str, &'static str); 1];
 type TwoLabels = [(&'static str, &'static str); 2];
 
-/// The metrics of one member.
 pub struct Metrics {
     registry: Registry,
     operations: Vec<Vec<Counter>>,
@@ -203,7 +190,6 @@ impl Metrics {
     }
 }
 
-/// An operation in progress.
 pub struct Pending<'a>(&'a Gauge);
 
 impl Drop for Pending<'_> {

@@ -16,7 +16,6 @@ impl<T: Clone> Ring<T> {
         Self { max, entries: Mutex::new(VecDeque::new()) }
     }
 
-    /// Adds an entry.
     pub fn push(&self, entry: T) {
         let mut entries = self.entries.lock();
         let oldest = if entries.len() >= self.max { entries.pop_front() } else { None };

@@ -12,9 +12,7 @@ use tracing::warn;
 pub(super) enum Refused {
     /// An invitation. None for all that the group does not know, because anybody can invent them.
     Invite(Option<InviteId>),
-    /// A failed handshake.
     Handshake,
-    /// A wrong join secret.
     JoinSecret,
     /// A new token for a member that still runs with its old one.
     Token(MemberId),

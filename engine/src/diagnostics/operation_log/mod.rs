@@ -42,7 +42,6 @@ pub(crate) struct OperationInfo {
     partition: PartitionId,
 }
 
-/// A recorded operation.
 #[derive(Clone)]
 pub(super) struct LoggedOperation {
     at: UnixMillis,
@@ -53,7 +52,6 @@ pub(super) struct LoggedOperation {
     failure: Option<(u64, String)>,
 }
 
-/// An operation in progress.
 pub(crate) struct RunningOperation<'a> {
     info: OperationInfo,
     at: Instant,
@@ -253,12 +251,10 @@ impl OperationLog {
         warn!(code = Event::RequestAfterLoss.code(), %client, kind = name, mechanism, object, "{text}");
     }
 
-    /// Starts to record an operation.
     pub fn start_operation(&self, info: OperationInfo) -> RunningOperation<'_> {
         RunningOperation { info, at: self.cx.clock.now(), _pending: self.metrics.begin() }
     }
 
-    /// Records the end of an operation.
     pub fn finish_operation(
         &self,
         running: RunningOperation<'_>,
@@ -301,7 +297,6 @@ impl OperationLog {
         rows.map(|operation| operation.into_row(&self.cx)).collect()
     }
 
-    /// This member's recent activity.
     pub fn own_activity(&self) -> MemberActivity {
         let now = self.cx.clock.unix();
         let recent = self.recent_operations.select(|operation| {

@@ -153,7 +153,6 @@ impl Diagnostics {
         })
     }
 
-    /// The recent activity of all members.
     pub async fn activity(&self) -> Answer {
         Answer::Activity(self.cx.ask_all(calls::activity, || self.operation_log.own_activity()).await)
     }

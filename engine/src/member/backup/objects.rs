@@ -18,16 +18,13 @@ use keyraft_state::{Phase, State};
 use keyraft_token::{StoredSmk, Token, TokenError, TransferMode, fingerprint_without_token};
 use std::collections::BTreeMap;
 
-/// An object in a backup.
 #[derive(Clone)]
 pub struct BackupObject {
     /// Its id, and the generation that wraps it.
     pub name: ContentKey,
     /// See [`State::origin`]. In the running group, another key can have it.
     pub origin: ObjectId,
-    /// Its partition.
     pub partition: Name,
-    /// True if it was protected.
     pub protected: bool,
     /// True if it was deleted, and still kept.
     pub deleted: bool,
@@ -68,7 +65,6 @@ pub enum RewrapError {
 
 /// The current locked SMK of the running group, as a member names it.
 pub struct LockedTarget {
-    /// Its record.
     pub smk: LockedSmk,
     /// True if the operator has given its fingerprint.
     pub is_confirmed: bool,

@@ -58,13 +58,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 pub use survivor::{RecoveryCheck, RecoveryPlan};
 
-/// What was restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RestoreReport {
     /// The backup. The new member has the id of the member that created it.
     pub backup: BackupSummary,
-    /// The new cluster epoch.
     pub epoch: ClusterEpoch,
     /// The keys that the new token does not support, with the reason. The group keeps them for other members.
     pub unsupported: BTreeMap<ObjectId, String>,
