@@ -3,15 +3,17 @@
 
 use super::Access;
 use crate::context::internal;
-use crate::transport::pki;
-use crate::transport::pki::CertSubject;
+use crate::telemetry::LogThrottle;
+use crate::timer::next_tick;
+use crate::transport::pki::{self, CertSubject};
 use keyraft_core::domain::{Generation, GroupId, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_custody::envelope::open_bytes;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Authority, Command, State};
-use tracing::{debug, info};
+use std::sync::Arc;
+use tracing::{debug, info, warn};
 use zeroize::Zeroizing;
 
 /// The context in which the CA's private key is encrypted.
@@ -95,5 +97,34 @@ impl Access {
         let authority_key = self.authority_key(authority)?;
         pki::sign(&authority.certificate, &authority_key, request, member, self.cx.group)
             .map_err(|e| ApiError::new(FailureKind::BadRequest, e))
+    }
+}
+
+impl Access {
+    /// The number of the current renewal period.
+    pub(super) fn renewal_period(&self) -> u32 {
+        let period = u128::from(self.cx.clock.unix().0) / limits::CERTIFICATE_RENEWAL_PERIOD.as_millis();
+        u32::try_from(period).unwrap_or(u32::MAX)
+    }
+
+    /// Keeps this member's certificate up to date, and as primary also the CA.
+    pub async fn certificate_loop(self: Arc<Self>) {
+        let (mut renewed_for, failures) = (None, LogThrottle::default());
+        loop {
+            let results = [
+                self.rotate_authority().await,
+                self.reencrypt_kmip_authority().await,
+                self.renew_own_certificate(&mut renewed_for),
+            ];
+            for failure in results.into_iter().filter_map(Result::err) {
+                // The other kinds end by themselves: an election, or a generation that is still being imported.
+                if failure.kind == FailureKind::Internal && failures.should_log((), self.cx.clock.now()) {
+                    warn!(code = Event::RenewalFailed.code(), %failure, "a certificate could not be replaced");
+                } else {
+                    debug!(%failure, "a certificate could not be replaced yet");
+                }
+            }
+            next_tick(limits::MEMBER_HEARTBEAT).await;
+        }
     }
 }

@@ -20,7 +20,6 @@ mod enrollment; // issues or accepts the certificates of clients
 mod kmip_authority; // the CA of the KMIP ports, and their certificates
 mod management; // host configurations, applications and operators
 mod partitions; // the partitions as operators see them (pure)
-mod renewal; // when certificates are renewed
 mod topology; // what applications fetch
 
 pub use certificates::authority_context;

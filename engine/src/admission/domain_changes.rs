@@ -1,12 +1,14 @@
-//! Changes this member's cloning domains.
+//! Changes this member's cloning domains, and says what that means for the other members.
 
 use super::Admission;
 use crate::blocking;
-use crate::context::internal;
-use keyraft_core::domain::GroupId;
+use crate::context::{internal, member_domains};
+use keyraft_core::domain::{DomainId, GroupId};
 use keyraft_core::events::Event;
+use keyraft_core::limits;
 use keyraft_custody::admission::{Domain, DomainKey, DomainListError};
 use keyraft_protocol::{Answer, ApiError, ApiResult, DomainChange, FailureKind};
+use keyraft_state::State;
 use tracing::info;
 
 /// Runs a key derivation, which is too slow for an async thread.
@@ -55,5 +57,30 @@ impl Admission {
             return Ok(Answer::Findings(vec![text.into()]));
         }
         Ok(Answer::Findings(self.cx.domain_warnings()))
+    }
+}
+
+impl Admission {
+    pub(super) fn check_nobody_is_isolated(&self, own: &[DomainId]) -> ApiResult<()> {
+        let mut table = self.cx.state.read(member_domains);
+        let before = table.isolated();
+        table.0.insert(self.cx.me, own.to_vec());
+        let Some(member) = table.isolated().into_iter().find(|member| !before.contains(member)) else {
+            return Ok(());
+        };
+        let text = format!(
+            "{} would have no cloning domain in common with another member: add one with 'keyraft domain add' first",
+            self.cx.named(member)
+        );
+        Err(ApiError::new(FailureKind::Refused, text))
+    }
+
+    /// False if the member list does not show these domains for this member in time.
+    pub(super) async fn wait_until_announced(&self, own: &[DomainId]) -> bool {
+        let mut applied = self.cx.state.applied();
+        let is_announced =
+            |state: &State| state.member(self.cx.me).is_some_and(|row| row.info.domains == own);
+        let wait = async { while !self.cx.state.read(is_announced) && applied.changed().await.is_ok() {} };
+        tokio::time::timeout(limits::OVERALL / 2, wait).await.is_ok()
     }
 }

@@ -1,27 +1,25 @@
-//! Admits new members. A member with the joining member's cloning domain checks the invitation and the domain,
-//! lets the primary commit the new member, and sends it the SMK. That member is the primary itself if possible.
-//! [`keyraft_custody::admission`] has the handshake. Here its steps are combined with the log, the token and the CA.
-
-mod refusals; // logs refused joins
+//! Admits new members. A member with the joining member's cloning domain checks the invitation and the domain, lets the
+//! primary commit the new member, and sends it the SMK. That member is the primary itself if possible.
+//! [`keyraft_custody::admission`] has the handshake. Here its steps are combined with the log, the token and the CA. A
+//! member that cannot answer refers the joining one to a member that can.
 
 use super::Admission;
 use super::domain_changes::derive;
-use crate::context::{calls, internal, rejection_failure, token_failure, unexpected};
+use crate::context::{calls, in_sync_domains, internal, rejection_failure, token_failure, unexpected};
 use crate::telemetry::LogThrottle;
 use crate::transport::{ConnectionId, pki, random_bytes};
 use keyraft_core::domain::{InviteId, LeaveReason, MemberId, MemberInfo, ServingRole, TokenReport};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_custody::admission::{
-    DomainKey, ExpectHello, ExpectProof, GenerationSecrets, Invitation, JoinerIdentity, MemberIdentity,
-    Nonce, Proven, Secrets, verify_invite_proof,
+    DomainKey, ExpectHello, ExpectProof, GenerationSecrets, HandshakeError, Invitation, JoinerIdentity,
+    MemberIdentity, Nonce, Proven, Secrets, verify_invite_proof,
 };
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, ProvenJoin,
 };
 use keyraft_state::{Command, CommandResult, LockChange, Rejection, State, SyncState};
 use parking_lot::Mutex;
-use refusals::Refused;
 use std::collections::{BTreeSet, HashMap};
 use tracing::{info, warn};
 use zeroize::Zeroizing;
@@ -352,5 +350,71 @@ impl Admission {
 
     pub fn forget_join(&self, connection: ConnectionId) {
         self.joins.pending.lock().remove(&connection);
+    }
+}
+
+/// A refusal that is logged at most once in a while, because the caller tries again and again.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Refused {
+    /// An invitation. None for all that the group does not know, because anybody can invent them.
+    Invite(Option<InviteId>),
+    Handshake,
+    JoinSecret,
+    /// A new token for a member that still runs with its old one.
+    Token(MemberId),
+}
+
+impl Admission {
+    pub fn log_wrong_join_secret(&self) {
+        if self.joins.refused.should_log(Refused::JoinSecret, self.cx.clock.now()) {
+            warn!(code = Event::JoinSecretRefused.code(), "a caller was refused: it has another join secret");
+        }
+    }
+
+    fn handshake_failure(&self, name: &str, error: &HandshakeError) -> ApiError {
+        if self.joins.refused.should_log(Refused::Handshake, self.cx.clock.now()) {
+            warn!(
+                code = Event::HandshakeRefused.code(), name, %error,
+                "a join was refused during the handshake; no SMK was sent"
+            );
+        }
+        ApiError::new(FailureKind::Forbidden, error)
+    }
+}
+
+impl Admission {
+    /// Refers the joining member to those that have its domain, unless this member delivers the keys. If none has
+    /// it, the handshake fails at the primary.
+    pub(super) fn check_delivers(&self, join: &ProvenJoin) -> ApiResult<()> {
+        let mut in_sync = self.cx.state.read(in_sync_domains);
+        if let JoinKind::NewToken(member) = join.kind {
+            in_sync.0.remove(&member);
+        }
+        let sharing: Vec<MemberId> = in_sync.sharing(&join.info.domains).collect();
+        let primary = self.cx.consensus.current_leadership().leader;
+        if sharing.is_empty() || primary.is_none_or(|primary| sharing.contains(&primary)) {
+            return self.check_is_primary();
+        }
+        if sharing.contains(&self.cx.me) {
+            return Ok(());
+        }
+        let others: Vec<String> = sharing.into_iter().map(|member| self.cx.named(member)).collect();
+        let text = format!("only {} can deliver the keys in this cloning domain", others.join(" or "));
+        Err(ApiError::new(FailureKind::NotPrimary { primary }, text))
+    }
+
+    pub(super) fn check_is_primary(&self) -> ApiResult<()> {
+        let leadership = self.cx.consensus.current_leadership();
+        if leadership.leader == Some(self.cx.me) && leadership.ready {
+            return Ok(());
+        }
+        let primary = leadership.leader.filter(|leader| *leader != self.cx.me);
+        let at =
+            primary.and_then(|p| self.cx.state.read(|s| s.member(p).map(|row| row.info.address.clone())));
+        let text = match at {
+            Some(address) => format!("{} is not the primary: ask {address}", self.cx.named(self.cx.me)),
+            None => "the group has no primary now: try again".to_string(),
+        };
+        Err(ApiError::new(FailureKind::NotPrimary { primary }, text))
     }
 }

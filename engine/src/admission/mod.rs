@@ -6,8 +6,6 @@ mod domain_store; // stores this member's cloning domains
 mod joins; // combines the handshake with the log, the token and the CA
 mod key_support; // whether a new token supports the keys
 pub(crate) mod machine_secrets; // the group's secrets on this machine
-mod referrals; // which member answers a join
-mod shared_domains; // what a change of domains means for the others
 
 pub use domain_store::{DomainStore, DomainStoreError};
 

@@ -1,6 +1,6 @@
-//! The primary begins a ceremony, hands its answer to the receivers, and ends it.
+//! The primary begins a ceremony, hands its answer to the receivers, and ends it. It also executes `recovery-key add`,
+//! `replace` and `remove`.
 
-use super::recovery_keys::check_unchanged;
 use super::{Ceremonies, altered_answer, identify, refused};
 use crate::context::{failpoints, internal, rejection_failure};
 use crate::transport::random_bytes;
@@ -13,7 +13,7 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_custody::envelope::tags;
 use keyraft_protocol::{
-    ApiError, ApiResult, BeginCeremony, CeremonyAnswer, CeremonyReply, CeremonyRequest, CeremonyStep,
+    Answer, ApiError, ApiResult, BeginCeremony, CeremonyAnswer, CeremonyReply, CeremonyRequest, CeremonyStep,
     FailureKind, LockAnswer, SetRecoveryKeys,
 };
 use keyraft_state::{
@@ -365,4 +365,39 @@ fn requested_smks(state: &State, purpose: CeremonyPurpose, has_new_keys: bool) -
         .iter()
         .filter(|(id, _)| has_new_keys || lock.is_live(**id) || (purpose.opens_smks() && in_own_slot(**id)));
     needed.map(|(_, smk)| smk.clone()).collect()
+}
+
+impl Ceremonies {
+    pub(super) async fn set_recovery_keys(&self, change: &SetRecoveryKeys) -> ApiResult<Answer> {
+        self.catch_up().await?;
+        let state = self.cx.state.read(State::clone);
+        // The answer to an earlier attempt may have been lost.
+        if state.recovery_keys() == change.after {
+            return Ok(Answer::Done);
+        }
+        check_unchanged(&state, change)?;
+        state.check_recovery_keys(&change.after).map_err(|rejection| rejection_failure(&rejection))?;
+        for key in change.after.iter().filter(|key| !change.before.contains(key)) {
+            keyraft_token::check_recovery_key(key)
+                .map_err(|why| ApiError::new(FailureKind::BadRequest, why))?;
+            self.token.prove_restore(key).await.map_err(refused)?;
+        }
+        match &change.ceremony {
+            None => self.rotation.install_recovery_keys(&state, &change.after).await.map(|()| Answer::Done),
+            Some(begin) if begin.purpose == CeremonyPurpose::Rotate && begin.accept.is_empty() => {
+                Ok(Answer::Lock(LockAnswer::Begun(self.begin(begin.clone(), Some(change)).await?.into())))
+            }
+            Some(_) => Err(ApiError::new(FailureKind::BadRequest, "this ceremony only rotates")),
+        }
+    }
+}
+
+pub(super) fn check_unchanged(state: &State, change: &SetRecoveryKeys) -> ApiResult<()> {
+    if state.recovery_keys() == change.before && state.is_locked() == change.ceremony.is_some() {
+        return Ok(());
+    }
+    Err(refused(
+        "the group was locked meanwhile, or its recovery keys have changed: see 'keyraft recovery-key list', and run \
+         the command again",
+    ))
 }

@@ -4,7 +4,6 @@
 mod conduct; // the primary begins, applies and ends a ceremony
 mod own_token; // every member reports its token, and destroys what is obsolete in it
 mod part; // a receiver's transport key and opened SMKs
-mod recovery_keys; // changes the recovery keys, with or without a ceremony
 
 pub(crate) use own_token::examine_token;
 

@@ -1,9 +1,9 @@
-//! Introduces this process to the other members: they learn its address, and it learns theirs and whether it is a
-//! copy. This needs no primary.
+//! Introduces this process to the other members: they learn its address, and it learns theirs and whether it is a copy.
+//! This needs no primary. The names that cannot be looked up are reported here too.
 
 use super::{Found, Processes, machine_address};
 use crate::blocking::spawn_blocking;
-use crate::context::{internal, rejection_failure};
+use crate::context::{calls, internal, rejection_failure};
 use crate::timer::next_tick;
 use crate::transport::NoContact;
 use futures::future::{FusedFuture, join_all};
@@ -13,7 +13,8 @@ use keyraft_core::domain::{HostPort, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, FailureKind, MemberAnswer, ProcessRequest, ProcessVerdict, Request, Response,
+    Answer, ApiError, ApiResult, FailedLookup, FailureKind, MemberAnswer, ProcessRequest, ProcessVerdict,
+    Request, Response,
 };
 use keyraft_state::Rejection;
 use std::collections::{BTreeMap, BTreeSet};
@@ -216,5 +217,26 @@ impl Processes {
                 self.discovery.reached.send_replace(());
             }
         }
+    }
+}
+
+impl Processes {
+    /// Those that keep this member from connecting.
+    pub fn failed_lookups(&self) -> Vec<FailedLookup> {
+        let failure = |member| {
+            let (reason, address) = (self.cx.links.lookup_problem(member)?, self.address_of(member)?);
+            Some(FailedLookup { by: self.cx.me, member, address, reason })
+        };
+        self.known_members().into_iter().filter(|member| *member != self.cx.me).filter_map(failure).collect()
+    }
+
+    /// Those of all members that answer, because a member that nobody can look up sees nothing wrong itself.
+    pub async fn failed_lookups_of_all(&self) -> Answer {
+        let mut all = Vec::new();
+        for (by, failures) in self.cx.ask_all(calls::failed_lookups, Vec::new).await {
+            let failures = failures.into_iter().flatten().take(limits::MEMBERS_MAX);
+            all.extend(failures.map(|failure| FailedLookup { by, ..failure }));
+        }
+        Answer::FailedLookups([self.failed_lookups(), all].concat())
     }
 }

@@ -21,7 +21,6 @@
 
 mod directory; // where members are called
 mod introductions; // introduces this process to the other members
-mod lookups; // the names of members that cannot be looked up
 mod own_process; // what this process knows about itself (pure)
 mod peer_rosters; // recognizes members that joined while this one was away
 mod peers; // names this process in its requests

@@ -1,9 +1,13 @@
-//! Both sides of a request between the holders of a join secret.
+//! Both sides of a request between the holders of a join secret, also at the port of a machine that has no member yet.
 
-use crate::transport::{ConnectionId, PeerNetwork, random_bytes};
+use crate::transport::pki::CertSubject;
+use crate::transport::{Caller, ConnectionId, Handler, PeerNetwork, random_bytes};
+use futures::future::BoxFuture;
 use keyraft_core::limits;
 use keyraft_custody::admission::{Binding, JoinSecret};
-use keyraft_protocol::{ApiError, ApiResult, FailureKind, JoinAnswer, JoinRequest, PeerAnswer, PeerRequest};
+use keyraft_protocol::{
+    ApiError, ApiResult, FailureKind, JoinAnswer, JoinRequest, PeerAnswer, PeerRequest, Request, Response,
+};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,6 +79,34 @@ impl Responder {
             .seal(Binding::Answer(&sealed), &answer, nonce)
             .map(JoinAnswer::WithSecret)
             .map_err(internal)
+    }
+}
+
+/// Gives every holder of the join secret the same answer.
+#[derive(Clone)]
+pub struct EmptyPeer(pub Responder, pub PeerAnswer);
+
+impl Handler for EmptyPeer {
+    fn handle(&self, connection: ConnectionId, _: Caller, request: Request) -> BoxFuture<'static, Response> {
+        let Self(responder, answer) = self.clone();
+        Box::pin(async move {
+            let Request::Join(step @ (JoinRequest::Greet | JoinRequest::WithSecret(_))) = request else {
+                return Response::Failed(ApiError::new(
+                    FailureKind::NotInSync,
+                    "this machine waits for its peers",
+                ));
+            };
+            let answered = responder.respond(connection, step, |_| async { answer }).await;
+            answered.map_or_else(Response::Failed, Response::Join)
+        })
+    }
+
+    fn closed(&self, connection: ConnectionId) {
+        self.0.forget(connection);
+    }
+
+    fn admits(&self, _: &CertSubject) -> bool {
+        false
     }
 }
 

@@ -6,11 +6,10 @@
 //! a second one. Everything else is an ordinary join, whose invitation the primary gives to a holder of the join secret.
 
 mod decision; // what follows from the answers of the peers (pure)
-mod empty_peer; // answers for a machine without a member
 mod exchange; // one request and its answer
 
 pub(crate) use decision::{Decision, decide, differing_setting};
-pub(crate) use empty_peer::EmptyPeer;
+pub(crate) use exchange::EmptyPeer;
 pub(crate) use exchange::Responder;
 pub use exchange::ask;
 

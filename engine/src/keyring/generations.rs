@@ -1,9 +1,11 @@
-//! The generations that requests use, and the verified receivers of their keys.
+//! The generations that requests use, and the verified receivers of their keys. A member imports a generation shortly
+//! after it has applied its installation, so a request may have to wait for it.
 
 use super::Keyring;
 use super::exclusions::may_pass_by_value;
 use crate::context::rejection_failure;
 use keyraft_core::domain::{CloneRecipients, Generation, LockedSmkId, MemberId, Replication};
+use keyraft_core::limits;
 use keyraft_custody::envelope::{EnvelopeKey, tags};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use keyraft_state::{Rejection, Smk, State};
@@ -97,5 +99,32 @@ impl Keyring {
             cloning: self.clone_recipients(generation)?,
             locked: self.locked_smk(generation)?,
         })
+    }
+}
+
+impl Keyring {
+    /// Waits until `select` finds a generation that this member has imported.
+    pub async fn wait_for_generation(
+        &self,
+        select: impl Fn(&State) -> Option<Generation>,
+    ) -> ApiResult<Generation> {
+        let (mut applied, mut imported) = (self.cx.state.applied(), self.keys.changes());
+        let deadline = tokio::time::Instant::now() + limits::ATTEMPT;
+        loop {
+            if let Some(generation) = self.cx.state.read(&select).filter(|found| *found <= self.keys.newest())
+            {
+                return Ok(generation);
+            }
+            tokio::select! {
+                Ok(()) = applied.changed() => {}
+                Ok(()) = imported.changed() => {}
+                () = tokio::time::sleep_until(deadline) => break,
+            }
+        }
+        let text = format!(
+            "{} waits for a new generation of the SMK: see 'keyraft smk show'",
+            self.cx.named(self.cx.me)
+        );
+        Err(ApiError::new(FailureKind::NotInSync, text))
     }
 }

@@ -7,7 +7,6 @@ mod lock_status; // whether a locked group keeps its promise (pure)
 mod retirements; // records the labels that keys leave
 mod smk_status; // the generations in `status` (pure)
 mod use_samples; // how often keys encrypt
-mod waiting; // waits until a generation is imported
 
 pub(crate) use dependencies::find_dependencies;
 pub(crate) use exclusions::passes_by_value_implicitly;

@@ -5,13 +5,14 @@ use crate::approvals::Unfinished;
 use crate::audit::AuditedRequest;
 use crate::diagnostics::operation_log::operation_info;
 use futures::FutureExt;
-use keyraft_core::domain::{Feature, Fingerprint, Generation, MemberId, Name, PartitionId};
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{ClientDetails, Feature, Fingerprint, Generation, MemberId, Name, PartitionId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::{Admitted, Caller, Guard, admit};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, AuditDetails, CallRoute, Change, ClientRequest, FailureKind, Route, Senders,
-    SlotAnswer, SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, AuditDetails, CallRoute, Change, ClientRequest, FailureKind, OwnList,
+    OwnListRequest, Route, Senders, SlotAnswer, SlotCall, SlotRequest,
 };
 use keyraft_state::{Command, RequestContext};
 use tracing::info;
@@ -350,4 +351,31 @@ impl Dispatcher {
         let result = self.client(client, request, &mut audited, by).boxed().await;
         self.audit.finish_request(client, audited, *by, result).await
     }
+}
+
+impl Dispatcher {
+    pub(super) async fn own_list(&self, request: OwnListRequest) -> ApiResult<Answer> {
+        if self.diagnostics.reaches_quorum().await {
+            return Ok(Answer::OwnList(None));
+        }
+        let list = match request {
+            OwnListRequest::Objects { partition, label, after } => {
+                self.diagnostics.own_objects(partition, label, after).await?
+            }
+            OwnListRequest::Clients => {
+                let (mut details, now) = (self.access.client_details(), self.cx.clock.unix());
+                details.values_mut().for_each(|details| shorten(details, now));
+                OwnList::Clients(self.access.client_rows(), details)
+            }
+        };
+        Ok(Answer::OwnList(Some((self.cx.me, list))))
+    }
+}
+
+/// Keeps what a list shows, so that all clients of a full group fit into one answer.
+fn shorten(details: &mut ClientDetails, now: UnixMillis) {
+    let next = details.overlap_end(now);
+    let next = details.overlaps.iter().find(|(_, end)| Some(**end) == next).map(|(tls, end)| (*tls, *end));
+    details.overlaps = next.into_iter().collect();
+    details.certificate.iter_mut().for_each(|certificate| certificate.subject.clear());
 }

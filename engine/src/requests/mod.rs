@@ -5,7 +5,6 @@ mod clients; // requests of applications and operators
 mod kmip_clients; // finds the client that connects to the KMIP port
 mod members; // requests of other members
 mod operator_calls; // calls of operators to the virtual slot
-mod own_lists; // lists without a quorum
 mod partition_guard; // applies the rules of partitions to every request
 mod peers; // requests of the holders of the join secret
 

@@ -1,12 +1,12 @@
 //! Records the requests of clients and their results, for the metrics and for `explain`.
 
-mod callers; // counts the processes that members serve
 mod dependent_applications; // applications that could use no other member
 
-use crate::context::{Context, truncated};
+use crate::context::{Context, calls, truncated};
 use crate::telemetry::metrics::Pending;
 use crate::telemetry::{
-    CallerTable, ClientTable, Kind, LogThrottle, Metrics, OperationResult, Ring, percentiles, recent_events,
+    CallerTable, ClientTable, Kind, LogThrottle, Metrics, OperationResult, Ring, count_processes,
+    percentiles, recent_events,
 };
 use dependent_applications::DependentConnections;
 use keyraft_core::clock::UnixMillis;
@@ -14,8 +14,9 @@ use keyraft_core::domain::{MemberId, ObjectId, PartitionId, Principal, UseKind};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, CreateMethod, FailureKind, KeyManagement, KeyRef,
-    MemberActivity, Operation, Persistence, RetryAdvice, SlotAnswer, SlotCall, SlotRequest, ValueCall,
+    Answer, ApiError, ApiResult, Callers, ClientProcesses, ClientRequest, CreateMethod, FailureKind,
+    KeyManagement, KeyRef, MemberActivity, Operation, Persistence, RetryAdvice, SeenProcesses, SlotAnswer,
+    SlotCall, SlotRequest, ValueCall,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -354,6 +355,44 @@ impl LoggedOperation {
 /// True if `name`, as an operator writes it, refers to this client.
 fn is_called(client: &Principal, name: &str) -> bool {
     client.0 == name || client.application_name() == Some(name)
+}
+
+impl OperationLog {
+    /// Records that this member has executed a call.
+    pub fn record_caller(&self, call: &SlotCall) {
+        if call.is_use_by_application() {
+            let now = self.cx.clock.now();
+            self.callers.lock().record(&call.who, call.process, now);
+        }
+    }
+
+    /// The processes that this member has served recently.
+    pub fn own_callers(&self) -> Vec<SeenProcesses> {
+        self.callers.lock().report(self.cx.clock.now())
+    }
+
+    /// Asks all members, and adds up their answers.
+    pub async fn callers(&self) -> Answer {
+        let reports = self.cx.ask_all(calls::callers, || self.own_callers()).await;
+        let counts = count_processes(reports.into_iter().filter_map(|(member, seen)| Some((member, seen?))));
+        let access = self.cx.state.read(|state| state.access().clone());
+        let (mut clients, mut host_configs) = (Vec::new(), BTreeMap::new());
+        for (client, processes) in counts {
+            let application = client.application();
+            let host_config = application.and_then(|name| access.binding(&name).cloned());
+            if let Some(name) = &host_config
+                && let Some(config) = access.host_config(name)
+            {
+                host_configs.entry(name.clone()).or_insert_with(|| config.clone());
+            }
+            clients.push(ClientProcesses { client, processes: processes.into_iter().collect(), host_config });
+        }
+        Answer::Callers(Callers { clients, host_configs: host_configs.into_iter().collect() })
+    }
+
+    pub fn expire_callers(&self) {
+        self.callers.lock().expire(self.cx.clock.now());
+    }
 }
 
 #[cfg(test)]
