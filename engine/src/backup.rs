@@ -1,4 +1,12 @@
 //! `backup create`: keeps the state of one log index, and sends it in pages while the group continues.
+//!
+//! The operator fetches one page after another, and any page can be produced again, so a lost answer is harmless. Until
+//! the backup ends, the store keeps the envelopes of its state. That takes space and holds up erasures, so a backup
+//! ends with its connection, or when it is abandoned.
+//!
+//! A backup needs neither a lease nor a quorum, because it uses no key, and only the recovery key opens the file. It is
+//! needed most at a member that is alone or in conflict. The file says whether a quorum has confirmed its state.
+//! engine/src/member/backup/mod.rs has the reasons for the format.
 
 mod open; // the backups that are being read, and when they end
 

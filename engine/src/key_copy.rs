@@ -1,6 +1,12 @@
-//! `key copy`: clones objects for another group, and creates those that another group has cloned. Runs at the
-//! primary, which asks other members for what its token cannot wrap.
-//! [`keyraft_custody::key_copy`] authenticates the groups.
+//! `key copy`: clones objects for another group, and creates those that another group has cloned. Runs at the primary,
+//! which asks other members for what its token cannot wrap. [`keyraft_custody::key_copy`] authenticates the groups.
+//!
+//! The groups never connect to each other. The operator carries the messages between them, and is not trusted: each
+//! group proves a cloning domain that both have, and the target's proof covers the key of its token. The source's token
+//! wraps the key for that key alone. The target then treats it like a new key of its own, with a new id, so the copy is
+//! replicated, and passes the same checks of names and key types.
+//!
+//! A locked key cannot leave its tokens this way. `locked` has its copy, which needs a ceremony.
 
 mod locked; // the ceremony for a locked key
 

@@ -1,5 +1,10 @@
 //! `backup restore --key` at the primary: creates objects that the holder of the recovery key has wrapped for the
 //! current generation.
+//!
+//! The objects arrive encrypted under the current envelope key, which outside of members only the recovery key gives.
+//! An older generation is refused, because a removed member may know it. Ids and origins only say where to look for a
+//! key that exists already: another history of the group may have given them to other keys, so the keys themselves are
+//! compared. One lock is held from that search to the creation, so that two restores do not both find a key missing.
 
 use crate::context::Context;
 use crate::keyring::{Keyring, may_pass_by_value};

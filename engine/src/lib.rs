@@ -1,5 +1,14 @@
-//! A member of a group: it keeps the keys in its PKCS#11 token identical to those of the other members. The
-//! entry point is [`member`].
+//! A member of a group: it keeps the keys in its PKCS#11 token identical to those of the other members. The entry point
+//! is [`member`].
+//!
+//! Raft replicates a log, and the log gives every member the same state, which says what should exist. The
+//! [`reconciler`] makes the token match that state. Keys are used without the log, at whichever member is asked.
+//! Everything else serves these two paths, or keeps them going when members, tokens and keys are replaced.
+//!
+//! Each feature is one module with its rules, its state, its handlers and its tasks, and its first file explains it.
+//! Other modules reach it through one type. [`member`] builds these types, and passes each the features that it uses.
+//! They form layers without circles, which docs/internals/architecture.md lists and a test enforces. To follow a
+//! request, begin at `requests`, and go on to `objects`, `primary` and [`reconciler`].
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

@@ -1,5 +1,15 @@
-//! What a member learns from a quorum: the read index, and that its state is that of the group. "Not found" is only
-//! answered at the read index.
+//! What a member learns from a quorum: the read index, and that its state is that of the group.
+//!
+//! A member's state may lack what the primary has acknowledged. What the state has is safe to use, but what it lacks
+//! may exist. So "not found" is only answered at the *read index*: the primary confirms with a quorum that it still
+//! leads, names its committed index, and this member waits until it has applied that. Concurrent callers can share one
+//! such barrier, but only one that begins after they have arrived.
+//!
+//! A data directory may also be old or foreign. So a member *confirms* its state once after each start, and destroys
+//! nothing in its token before that.
+//!
+//! Without a quorum, all these waits would take their full time. So the patience counts from the loss of the primary,
+//! and not from the request. A program that starts during an outage then does not wait again at every step.
 
 use crate::context::{Context, calls, consensus_failure};
 use crate::reconciler::Progress;

@@ -1,8 +1,13 @@
 //! Holds back an operator's request until it is approved. The first attempt opens a request for approval, and a later
 //! one runs. So the result reaches the requester, and no member stores a PIN or the data of an operation.
 //!
-//! The state machine checks each entry again, and uses its approval up. A use or a copy of a key has no entry. Its result
-//! is released only after the log has used the approval up.
+//! The state machine checks each entry again, and uses its approval up. A use or a copy of a key has no entry. Its
+//! result is released only after the log has used the approval up.
+//!
+//! `steps` turns a request into the *step* that approvers see and sign. The same command gives the same step at each
+//! run, which is how a later attempt finds its approval. A step also covers what its names stand for, so an approval
+//! does not fit any more if, for example, a client is replaced in the meantime. The keys of a partition without a rule
+//! need none of this, and stay usable without a quorum.
 
 mod expiry; // ends expired requests
 mod steps; // what a request asks for (pure)

@@ -1,5 +1,18 @@
-//! The ceremonies that hand on the locked SMK (docs/how-to/ceremonies.md). The replicated state says which one runs,
-//! and each receiver has its own part in memory. The primary keeps nothing, so another one can repeat any step.
+//! The ceremonies that hand on the locked SMK (docs/how-to/ceremonies.md). No member can give it to another token, so
+//! the holder of the recovery key does.
+//!
+//! 1. The primary records the ceremony in the log, and each *receiver's* token generates a transport key (`part`). The
+//!    request names these keys.
+//! 2. A person confirms their fingerprints, and the recovery key wraps the locked SMK for them, on another machine.
+//! 3. The primary hands this answer to the receivers (`conduct`). Their tokens import the SMK, and destroy the
+//!    transport keys, which makes the answer useless to a thief.
+//!
+//! The replicated state says which ceremony runs, and each receiver has its own part in memory. The primary keeps
+//! nothing, so another one can repeat any step. A transport key must not outlive its ceremony even at a member that is
+//! cut off. So a receiver also ends its part by itself at the expiry, and the key is a session object, which ends with
+//! the process.
+//!
+//! Between ceremonies, `own_token` tests the locked SMKs in this member's token, and reports them.
 
 mod conduct; // the primary begins, applies and ends a ceremony
 mod own_token; // every member reports its token, and destroys what is obsolete in it

@@ -1,4 +1,11 @@
 //! What every feature of a member needs: who it is, the log, the replicated state, and the other members.
+//!
+//! [`Context`] has no state of any feature. So every feature can hold it without reaching another one, and the test of
+//! a single feature needs only a context and what that feature names.
+//!
+//! The conditions that concern all features are here too, so that each is decided once: the group's feature level, a
+//! conflict of histories, and a group that is still forming. So is the translation of Raft's and the token's errors,
+//! because the kind of an error tells the caller whether to repeat its request, and where.
 
 pub(crate) mod calls; // requests to other members, with the types of their answers
 mod conflicts; // what is refused while histories conflict

@@ -1,6 +1,10 @@
-//! A member's data directory: its identity. One file, replaced atomically, that only its owner may read. The
-//! envelope keys in it are encrypted to a key in the token, so the data directory is useless without the
-//! token.
+//! A member's data directory: its identity. One file, replaced atomically, that only its owner may read. The envelope
+//! keys in it are encrypted to a key in the token, so the data directory is useless without the token.
+//!
+//! The identity is what a member needs before it can read its store or reach its group: who it is, its TLS key, the
+//! addresses of the others, and its generations of the SMK. It also has the highest feature level that the member has
+//! seen, so that a release that cannot read the store refuses it before it opens anything. Several tasks change the
+//! file, each its own fields, so they use [`update`].
 
 pub mod old_data_dir; // recognizes data directories that need a migration
 pub mod removed; // sets the files of a removed member aside

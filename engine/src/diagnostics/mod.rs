@@ -1,4 +1,11 @@
 //! What operators and monitoring learn about the group. Nothing here changes it.
+//!
+//! These answers are needed most when the group is in trouble. So a member answers from its own state, without a
+//! quorum, asks the other members only for what they alone know, and names those that stay silent instead of failing.
+//!
+//! `status` has the facts from which the caller judges the group. `check` looks for what is wrong at this member, and
+//! says what helps. `operation_log` keeps the recent requests for `explain` and the metrics. `conflicts` and `restores`
+//! look for what Raft cannot notice: members with another history, and former members that still run.
 
 mod check; // what a running member finds wrong
 mod conflicts; // members with another history

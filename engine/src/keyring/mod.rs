@@ -1,4 +1,15 @@
 //! The generations of the SMK that a member has, and what it encrypts and decrypts with their envelope keys.
+//!
+//! A rotation leaves several generations alive at once. An envelope is opened with the generation that it names, and
+//! everything new is sealed under the one that the state calls writable. The state can be ahead of the token, so a
+//! request may wait briefly for a generation.
+//!
+//! Some records of the state say who receives keys: the recovery keys, the recipients of cloned keys, and the locked
+//! SMK. Write access to a store must not be enough to add a receiver, so `generations` verifies their MACs before they
+//! are used.
+//!
+//! The pure files decide which members can hold a key and in which form it reaches them (`exclusions`), and what
+//! follows from that for the loss of a member (`dependencies`).
 
 mod dependencies; // what only some members have (pure)
 mod exclusions; // the members that do not get a new key (pure)

@@ -1,6 +1,10 @@
-//! Enforces the quotas of clients. Connections and calls are counted by the member that the client is connected
-//! to. Objects and bytes are counted in the replicated state, and checked here first, so that a refused request
-//! writes nothing to the log.
+//! Enforces the quotas of clients. Connections and calls are counted by the member that the client is connected to.
+//! Objects and bytes are counted in the replicated state, and checked here first, so that a refused request writes
+//! nothing to the log.
+//!
+//! The quotas keep one client from making the calls of the others fail. A call over its rate is delayed until it fits,
+//! and is refused only if that takes too long. The refusal is delayed too, or a client that retries at once would keep
+//! the member busy. An event that a client can cause at will is logged only once in a while, for the same reason.
 
 mod call_rates; // the calls per second of each client (pure)
 

@@ -1,5 +1,18 @@
-//! Checks who may send a request, and hands it to its feature. Any member accepts any request, and forwards those
-//! that only the primary or another in-sync member can execute.
+//! Checks who may send a request, and hands it to its feature. Any member accepts any request, and forwards those that
+//! only the primary or another in-sync member can execute.
+//!
+//! The transport has proved who calls. For a client's request, the policy then says whether that kind of caller may
+//! send it, and the quotas may delay it. `clients` records it in the audit log, holds it back if it needs approval, and
+//! executes it at the right member. The rules of partitions surround it at every member that it passes. The requests of
+//! other members go straight to their features (`members`).
+//!
+//! A member may have missed the removal of an operator, so an operator with a certificate is looked up at the read
+//! index. Diagnostics are the exception, because they must work without a quorum.
+//!
+//! The use of a key that waits for nothing but the token is answered on the connection's own thread. It needs the same
+//! permit as on the other path.
+//!
+//! The [`Dispatcher`] knows all features, has no state of its own, and no feature knows it.
 
 mod clients; // requests of applications and operators
 mod kmip_clients; // finds the client that connects to the KMIP port

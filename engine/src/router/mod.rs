@@ -1,4 +1,11 @@
 //! Passes a request on to other members: to a given one, to several in turn, or to whichever is the primary.
+//!
+//! A client may know only one member, so each must get a change to the primary, also while that is being replaced. An
+//! attempt is given up when another member becomes the leader, because a primary that hangs would never answer.
+//! Repeating it is safe, because a change has a request id, and the state returns its first result.
+//!
+//! A request may itself be what crashes the members that execute it. So `losses` counts the members that were lost
+//! under it, and no third one gets it. A member that was silent before is not asked, or it would count as such a loss.
 
 mod losses; // a request costs at most two members
 

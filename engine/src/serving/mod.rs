@@ -1,4 +1,18 @@
-//! Decides whether this member may use its keys now.
+//! Decides whether this member may use its keys now. Uses need no quorum, so that applications survive the loss of most
+//! members. But a member must not serve keys that the group has deleted or replaced without it, and has to find that
+//! out by itself.
+//!
+//! A member does not serve while its token fails, while it is out of sync, or while it is a copy or has another
+//! history. After a start it waits for a quorum to confirm its state, but only for a grace period, because it may be
+//! the last survivor. Three further rules have files of their own:
+//!
+//! - `lease_task`: in a group with fencing, it needs a lease from the primary. That is checked before and after each
+//!   use.
+//! - `eviction`: a member that was removed while it was away never receives that entry. It tells this from isolation
+//!   because it reaches the others, and most of them refuse it.
+//! - `standby`: a standby member serves only while no active one does.
+//!
+//! Each refusal has a kind of error that sends the caller to another member.
 
 mod eviction; // recognizes that the others refuse this member
 mod lease_task; // requests leases

@@ -1,5 +1,10 @@
-//! Diagnostics of a member: events with stable codes for the log, metrics, and a limited history of recent
-//! operations. It contains no labels or secrets of keys, and does not grow with the number of objects.
+//! Diagnostics of a member: events with stable codes for the log, metrics, and a limited history of recent operations.
+//! It contains no labels or secrets of keys, and does not grow with the number of objects.
+//!
+//! Most of this runs for every use of a key, so the counters are atomic and exist from the start. Clients choose how
+//! many processes they have and how often they fail, so every table has a bound, and a busy client displaces only its
+//! own entries where that matters. The gauges are not kept at all: each scrape formats the answers that the member
+//! gives to `status`.
 
 mod callers; // counts the processes that members serve
 mod client_table; // the operations and errors of each client
