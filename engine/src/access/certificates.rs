@@ -98,9 +98,7 @@ impl Access {
         pki::sign(&authority.certificate, &authority_key, request, member, self.cx.group)
             .map_err(|e| ApiError::new(FailureKind::BadRequest, e))
     }
-}
 
-impl Access {
     /// The number of the current renewal period.
     pub(super) fn renewal_period(&self) -> u32 {
         let period = u128::from(self.cx.clock.unix().0) / limits::CERTIFICATE_RENEWAL_PERIOD.as_millis();

@@ -58,9 +58,7 @@ impl Admission {
         }
         Ok(Answer::Findings(self.cx.domain_warnings()))
     }
-}
 
-impl Admission {
     pub(super) fn check_nobody_is_isolated(&self, own: &[DomainId]) -> ApiResult<()> {
         let mut table = self.cx.state.read(member_domains);
         let before = table.isolated();

@@ -380,12 +380,10 @@ impl Admission {
         }
         ApiError::new(FailureKind::Forbidden, error)
     }
-}
 
-impl Admission {
     /// Refers the joining member to those that have its domain, unless this member delivers the keys. If none has
     /// it, the handshake fails at the primary.
-    pub(super) fn check_delivers(&self, join: &ProvenJoin) -> ApiResult<()> {
+    fn check_delivers(&self, join: &ProvenJoin) -> ApiResult<()> {
         let mut in_sync = self.cx.state.read(in_sync_domains);
         if let JoinKind::NewToken(member) = join.kind {
             in_sync.0.remove(&member);

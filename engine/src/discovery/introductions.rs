@@ -218,9 +218,7 @@ impl Processes {
             }
         }
     }
-}
 
-impl Processes {
     /// Those that keep this member from connecting.
     pub fn failed_lookups(&self) -> Vec<FailedLookup> {
         let failure = |member| {

@@ -9,9 +9,8 @@ mod decision; // what follows from the answers of the peers (pure)
 mod exchange; // one request and its answer
 
 pub(crate) use decision::{Decision, decide, differing_setting};
-pub(crate) use exchange::EmptyPeer;
-pub(crate) use exchange::Responder;
 pub use exchange::ask;
+pub(crate) use exchange::{EmptyPeer, Responder};
 
 use keyraft_core::domain::{HostPort, Name};
 use keyraft_core::limits;

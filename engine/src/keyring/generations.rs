@@ -100,9 +100,7 @@ impl Keyring {
             locked: self.locked_smk(generation)?,
         })
     }
-}
 
-impl Keyring {
     /// Waits until `select` finds a generation that this member has imported.
     pub async fn wait_for_generation(
         &self,

@@ -351,9 +351,7 @@ impl Dispatcher {
         let result = self.client(client, request, &mut audited, by).boxed().await;
         self.audit.finish_request(client, audited, *by, result).await
     }
-}
 
-impl Dispatcher {
     pub(super) async fn own_list(&self, request: OwnListRequest) -> ApiResult<Answer> {
         if self.diagnostics.reaches_quorum().await {
             return Ok(Answer::OwnList(None));

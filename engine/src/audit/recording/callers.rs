@@ -76,9 +76,7 @@ impl AuditLog {
         self.certificate_logins.lock().remove(&connection);
         self.sudo_users.lock().remove(&connection);
     }
-}
 
-impl AuditLog {
     /// Remembers what a command claims, for as long as this connection is open.
     pub fn note_sudo_user(&self, connection: ConnectionId, caller: &Caller, request: &Request) {
         if let Request::Client(ClientRequest::Audit(AuditRequest::SudoUser(name))) = request

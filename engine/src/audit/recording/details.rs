@@ -62,9 +62,7 @@ impl AuditLog {
             record.set_label(&entry.label);
         }
     }
-}
 
-impl AuditLog {
     /// The result of a request that needs approval is on disk before its answer, even if its key's uses are not recorded.
     pub fn add_approval(
         &self,
