@@ -565,3 +565,10 @@ fn key_that_is_replaced_during_a_run_gets_no_grant_and_a_missing_partition_stops
     );
     assert_eq!(member.json("client show web")["grants"], json!({"shop": "user"}));
 }
+
+#[test]
+fn error_does_not_repeat_a_pin_in_place_of_its_file() {
+    let output = member_with("").run("apply -", b"[partitions.a]\ninitial_pin_file = 73915528\n");
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(text.contains("line 2: invalid value, expected") && !text.contains("73915528"), "{text}");
+}

@@ -203,7 +203,7 @@ fn check_partitions(member: &Member) {
 
 fn check_grants(member: &Member) {
     member.expect_text("client add signer --out signer --partition ca", "pkcs11:token=ca;");
-    member.json("client add web --out web");
+    member.expect_text("client add web --out web", "the client web was added. Copy web to its machine");
     member.expect_text("client grant web --partition ca --role officer", "still an officer of 'default'");
     member.json("client grant uid:33 --partition ca --role user");
     assert_eq!(member.json("client revoke uid:33 --partition default")["grants"], json!({"ca": "user"}));

@@ -1,6 +1,7 @@
 //! `client renew` and `client add`. Each is one change, and can be repeated.
 
 use super::files;
+use crate::cli::global::default_partition;
 use crate::command::credentials::NewCredentials;
 use crate::command::prelude::*;
 use crate::encoding::to_pem;
@@ -11,7 +12,8 @@ use keyraft::operations::clients::{partitions_of, record};
 use keyraft::operations::files::{NewFile, prepare_folder};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{
-    CertificateUse, ClientCertificate, ClientDetails, Curve, Fingerprint, KeyAlgorithm, LoginMethod,
+    CertificateUse, ClientCertificate, ClientDetails, ClientRole, Curve, Fingerprint, KeyAlgorithm,
+    LoginMethod,
 };
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
@@ -285,11 +287,16 @@ fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
     let mut lines: Vec<_> =
         files.iter().map(|(meaning, path)| (*meaning, path.display().to_string())).collect();
     let mut json = Enrolled::new(client, &lines);
+    if let EnrollmentPurpose::Add(new) = purpose {
+        json.partition = Some(new.partition.as_ref().unwrap_or(name).clone());
+    }
+    if client.enrollment.is_plain() {
+        return CommandOutput::new(plain_text(client), json);
+    }
     let now = Clock.unix();
     let mut text = match (purpose, details.end_of_key_in_use().or(details.overlap_end(now))) {
         (EnrollmentPurpose::Add(new), _) => {
             let partition = new.partition.as_ref().unwrap_or(name);
-            json.partition = Some(partition.clone());
             let login = match new.login {
                 LoginMethod::Certificate => "none is needed, and any is accepted",
                 LoginMethod::Pin => "any user, and the partition's user PIN",
@@ -330,6 +337,30 @@ fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
         json.warning = Some(warning);
     }
     CommandOutput { warnings: output::names(json.warning), ..CommandOutput::new(text, json) }
+}
+
+/// A client of the module needs only its folder, and none of the settings for KMIP.
+fn plain_text(client: &EnrolledClient<'_>) -> String {
+    let (done, uris): (String, &[String]) = match &client.enrollment.purpose {
+        EnrollmentPurpose::Add(new) => match &new.partition {
+            Some(partition) if *partition != default_partition() || new.role != ClientRole::Officer => (
+                format!("was added as {} of the partition {partition}", new.role),
+                client.contents.token_uris.as_slice(),
+            ),
+            _ => ("was added".to_string(), &[][..]),
+        },
+        EnrollmentPurpose::Renew { .. } => {
+            ("has a new key in place of its old one".to_string(), client.contents.token_uris.as_slice())
+        }
+    };
+    let mut text = format!(
+        "the client {} {done}. Copy {} to its machine in a way that keeps {KEY} secret, and set \
+         KEYRAFT_CONFIG to the path of {CONFIG} there",
+        client.enrollment.name,
+        client.folder.display()
+    );
+    text.extend(uris.iter().map(|uri| format!("\nIt finds a key as {uri};object=LABEL")));
+    text
 }
 
 fields! {
