@@ -84,7 +84,7 @@ impl Primary {
     }
 
     /// A silent member is not asked, because the confirmations of the others would wait for its timeout.
-    async fn has_stored(&self, member: MemberId, index: LogIndex) -> bool {
+    pub(super) async fn has_stored(&self, member: MemberId, index: LogIndex) -> bool {
         if member == self.cx.me {
             return self.store_applied(index).await.is_ok();
         }

@@ -95,7 +95,14 @@ impl Primary {
         }
         let join_secret = self.cx.formation.as_ref().map(|formation| formation.secret.check_value());
         let remove = Command::EndMembership { member, has_stopped: stopped.is_some(), join_secret };
-        self.cx.propose_simple(remove.once(id)).await.inspect(|_| self.cx.log_domain_warnings())
+        let answer = self.cx.propose_simple(remove.once(id)).await?;
+        self.cx.log_domain_warnings();
+        // The next change of the voters closes the connections to it, which could overtake the notice of this commit. It
+        // would then never learn that it was removed. It has stopped serving, so the removal stands without its answer.
+        if stopped.is_some() {
+            self.has_stored(member, self.cx.state.read(keyraft_state::State::applied)).await;
+        }
+        Ok(answer)
     }
 
     /// Only new reports count: a voter may have failed a moment ago, and a new primary has none yet.
