@@ -14,8 +14,8 @@ use std::str::FromStr;
 /// # doc_group::blocking(|group| {
 /// use keyraft::KeySpec;
 ///
-/// let wallet = group.generate("ec:secp256k1".parse::<KeySpec>()?.label("wallet").id([1]))?;
-/// assert_eq!(wallet.algorithm(), "ec:secp256k1");
+/// let named = group.generate("ec:p521".parse::<KeySpec>()?.label("web").id([1]))?;
+/// assert_eq!(named.algorithm(), "ec:p521");
 ///
 /// let root = group.generate(KeySpec::ec_p384().label("root").sign_only().protected())?;
 /// assert!(root.delete().is_err());
