@@ -38,7 +38,7 @@ pub struct Writer {
 
 impl Writer {
     /// Continues after the last record in a directory. A damaged chain is continued too, and stays as it is for
-    /// [`verify`](super::verify()).
+    /// `verify`.
     pub fn open(dir: &Path) -> io::Result<Self> {
         let files = list_files(dir)?;
         let (mut head, mut current) = (AuditHead { kept_from: 1, seq: 0, hash: [0; 32] }, None);
