@@ -9,6 +9,9 @@
 //! Other modules reach it through one type. [`member`] builds these types, and passes each the features that it uses.
 //! They form layers without circles, which docs/internals/architecture.md lists and a test enforces. To follow a
 //! request, begin at `requests`, and go on to `objects`, `primary` and [`reconciler`].
+//!
+//! The large entry points return boxed futures. The body of an `async fn`, with all that it awaits, would be compiled again
+//! in each crate and test program that awaits it.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

@@ -25,7 +25,7 @@ use keyraft_engine::member::{Engine, RecoveryPlan, SetupAttempt, StartError, dat
 use keyraft_engine::raft::ConsensusError;
 use keyraft_engine::{member, virtual_slot};
 use keyraft_protocol::SecretBytes;
-use keyraft_storage::{RaftLog, Storage, StorageError};
+use keyraft_storage::{Storage, StorageError};
 use keyraft_token as token;
 use keyraft_token::{Pin, TokenError};
 use std::path::Path;
@@ -38,9 +38,6 @@ pub use keyraft_engine::member::{
     FatalError, Findings, Health, InitGroup, Monitor, RecoveryCheck, short_pin_note,
 };
 pub use keyraft_token::RecoveryKey;
-
-/// The store of a stopped member that may continue its group alone.
-pub type Survivor = RecoveryPlan<RaftLog>;
 
 /// A member that was created or restored.
 pub struct CreatedMember {
@@ -145,7 +142,7 @@ pub async fn examine_restore(
     key: RecoveryKey,
     discard_others: bool,
     storage: Storage,
-) -> Result<Survivor> {
+) -> Result<RecoveryPlan> {
     let member = config.member_config()?;
     let restore =
         RecoveryPlan::examine_restore(&member, key, discard_others, storage.log, storage.store).await;
@@ -250,13 +247,13 @@ pub async fn check_stopped(config: &Config) -> Result<Findings> {
 }
 
 /// The store of a member that is not running, as the survivor of a lost majority.
-pub async fn examine_survivor(config: &Config) -> Result<Survivor> {
+pub async fn examine_survivor(config: &Config) -> Result<RecoveryPlan> {
     let storage = open_member_storage(config).await?;
     RecoveryPlan::examine(&config.member_config()?, storage.log, storage.store).await.map_err(start_error)
 }
 
 /// Starts a new cluster epoch with the survivor.
-pub async fn force_new_cluster(survivor: Survivor, config: &Config) -> Result<RecoveryCheck> {
+pub async fn force_new_cluster(survivor: RecoveryPlan, config: &Config) -> Result<RecoveryCheck> {
     survivor.force_new_cluster(&config.member_config()?).await.map_err(start_error)
 }
 

@@ -86,7 +86,7 @@ mod segment_dir; // a directory of numbered files
 
 pub use error::StorageError;
 pub use file_store::FileStore;
-pub use log::RaftLog;
+pub use keyraft_state::log::RaftLog;
 
 use std::path::Path;
 use std::sync::Arc;

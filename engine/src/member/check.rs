@@ -7,11 +7,12 @@ use crate::local_changes::LocalChanges;
 use crate::raft;
 use crate::transport::find_inaccessible_directory;
 use crate::virtual_slot::certificate;
+use futures::future::BoxFuture;
 use keyraft_core::domain::{
     ContentKey, Envelope, GroupId, KeyAlgorithm, TokenCapabilities, UnsupportedReason,
 };
 use keyraft_custody::envelope;
-use keyraft_state::raft::LogStorage;
+use keyraft_state::log::RaftLog;
 use keyraft_state::store::Store;
 use keyraft_token::Token;
 use std::collections::BTreeMap;
@@ -46,9 +47,9 @@ impl StoredCertificates {
 
 /// Checks the store of a member that is not running: its cluster epoch, and whether the configuration belongs
 /// to it. Changes nothing.
-pub async fn check_store<L: LogStorage>(
+pub async fn check_store(
     config: &MemberConfig,
-    mut log: L,
+    mut log: RaftLog,
     store: Arc<dyn Store>,
 ) -> Result<StoredCertificates, StartError> {
     let identity = data_dir::load(&config.dir)?;
@@ -61,19 +62,21 @@ pub async fn check_store<L: LogStorage>(
 }
 
 /// Opens the token of a member that is not running. Returns its envelope keys, and the data that it would announce.
-pub async fn unlock_stopped(
-    config: &MemberConfig,
-    identity: &data_dir::Identity,
-) -> Result<(crate::envelope::EnvelopeKeys, keyraft_core::domain::MemberInfo), StartError> {
-    let token = open_token(config).await?;
-    token.set_group(identity.group);
-    let unlocked = async {
-        let keys = unlock(&token, identity).await?;
-        Ok((keys, super::engine::own_member_info(config, identity, &token).await?))
-    };
-    let unlocked = unlocked.await;
-    token.close().await;
-    unlocked
+pub fn unlock_stopped<'a>(
+    config: &'a MemberConfig,
+    identity: &'a data_dir::Identity,
+) -> BoxFuture<'a, Result<(crate::envelope::EnvelopeKeys, keyraft_core::domain::MemberInfo), StartError>> {
+    Box::pin(async move {
+        let token = open_token(config).await?;
+        token.set_group(identity.group);
+        let unlocked = async {
+            let keys = unlock(&token, identity).await?;
+            Ok((keys, super::engine::own_member_info(config, identity, &token).await?))
+        };
+        let unlocked = unlocked.await;
+        token.close().await;
+        unlocked
+    })
 }
 
 /// The result of a check before a start.
@@ -123,90 +126,101 @@ pub async fn check_with_certificates(config: &MemberConfig, certificates: &Store
 }
 
 /// Like [`check_with_certificates`], but leaves the token open.
-pub async fn examine(config: &MemberConfig, certificates: &StoredCertificates) -> Examination {
-    let mut findings = Findings::default();
-    let identity = match data_dir::load(&config.dir) {
-        Ok(identity) => Some(identity),
-        Err(error) => {
-            findings.errors.push(error.to_string());
-            None
-        }
-    };
-    if !config.socket_users.is_empty() {
-        findings.notes.extend(find_inaccessible_directory(&config.socket));
-    }
-    let token = match open_token(config).await {
-        Ok(token) => token,
-        Err(error) => {
-            findings.errors.push(error.to_string());
-            if identity.is_some() && !error.is_pin_refused() {
-                let hint = "if this member's token is lost, 'keyraft recover --create-token --token-so-pin-file \
-                            FILE' creates a new one with the group's keys";
-                findings.notes.push(hint.to_string());
+pub fn examine<'a>(
+    config: &'a MemberConfig,
+    certificates: &'a StoredCertificates,
+) -> BoxFuture<'a, Examination> {
+    Box::pin(async move {
+        let mut findings = Findings::default();
+        let identity = match data_dir::load(&config.dir) {
+            Ok(identity) => Some(identity),
+            Err(error) => {
+                findings.errors.push(error.to_string());
+                None
             }
-            return Examination { findings, token: None, is_token_unavailable: error.is_token_unavailable() };
+        };
+        if !config.socket_users.is_empty() {
+            findings.notes.extend(find_inaccessible_directory(&config.socket));
         }
-    };
-    findings.notes.extend(short_pin_note(&config.token));
-    let profile = token.profile().clone();
-    let token_identity = &profile.identity;
-    findings.notes.push(format!(
-        "token: {} {} '{}'",
-        token_identity.manufacturer, token_identity.model, token_identity.label
-    ));
-    let kinds = KeyAlgorithm::classical().map(|kind| (kind, format!("keys of type {kind}")));
-    let odd_secret =
-        (KeyAlgorithm::ODD_SECRET, "secrets whose length is not a multiple of 8 bytes".to_string());
-    for (kind, description) in kinds.into_iter().chain([odd_secret]) {
-        match profile.supports(kind, false) {
-            Ok(()) => {}
-            Err(reason @ UnsupportedReason::InMemoryOnly) => {
-                findings.notes.push(format!(
-                    "{description} can be imported here only through this member's memory: {reason}"
-                ));
+        let token = match open_token(config).await {
+            Ok(token) => token,
+            Err(error) => {
+                findings.errors.push(error.to_string());
+                if identity.is_some() && !error.is_pin_refused() {
+                    let hint = "if this member's token is lost, 'keyraft recover --create-token --token-so-pin-file \
+                                FILE' creates a new one with the group's keys";
+                    findings.notes.push(hint.to_string());
+                }
+                return Examination {
+                    findings,
+                    token: None,
+                    is_token_unavailable: error.is_token_unavailable(),
+                };
             }
-            Err(reason) => findings.notes.push(format!("{description} cannot be imported here: {reason}")),
-        }
-    }
-    findings.notes.extend(post_quantum_notes(&profile));
-    if profile.fips {
-        findings.notes.push("FIPS mode: the token gets only approved keys and mechanisms".to_string());
-    }
-    if !profile.unwrap_template {
-        findings.notes.push(
-            "the token does not enforce an unwrap template on the group's storage master key (SMK)"
-                .to_string(),
-        );
-    }
-    let mut errors = Vec::new();
-    if let Some(identity) = &identity {
-        token.set_group(identity.group);
-        let unlocked = unlock(&token, identity).await.and_then(|keys| {
-            findings.notes.extend(certificates.findings(identity.group, &keys));
-            Ok(LocalChanges::open(&config.dir, identity.group, identity.member, Arc::new(keys))?)
-        });
-        errors.extend(unlocked.err());
-    }
-    match token.inventory().await {
-        Ok(inventory) => {
-            for (group, count) in &inventory.other_groups {
-                findings.notes.push(format!(
-                    "the token also has {count} keys of another group ({group}), which keyraft does not \
-                     change"
-                ));
-            }
-            if inventory.foreign > 0 {
-                let count = inventory.foreign;
-                findings.notes.push(format!(
-                    "the token also has {count} objects that keyraft did not create and does not change"
-                ));
+        };
+        findings.notes.extend(short_pin_note(&config.token));
+        let profile = token.profile().clone();
+        let token_identity = &profile.identity;
+        findings.notes.push(format!(
+            "token: {} {} '{}'",
+            token_identity.manufacturer, token_identity.model, token_identity.label
+        ));
+        let kinds = KeyAlgorithm::classical().map(|kind| (kind, format!("keys of type {kind}")));
+        let odd_secret =
+            (KeyAlgorithm::ODD_SECRET, "secrets whose length is not a multiple of 8 bytes".to_string());
+        for (kind, description) in kinds.into_iter().chain([odd_secret]) {
+            match profile.supports(kind, false) {
+                Ok(()) => {}
+                Err(reason @ UnsupportedReason::InMemoryOnly) => {
+                    findings.notes.push(format!(
+                        "{description} can be imported here only through this member's memory: {reason}"
+                    ));
+                }
+                Err(reason) => {
+                    findings.notes.push(format!("{description} cannot be imported here: {reason}"))
+                }
             }
         }
-        Err(error) => errors.push(StartError::Token(error)),
-    }
-    findings.errors.extend(errors.iter().map(ToString::to_string));
-    let is_token_unavailable = errors.last().is_some_and(StartError::is_token_unavailable);
-    Examination { findings, token: Some(token), is_token_unavailable }
+        findings.notes.extend(post_quantum_notes(&profile));
+        if profile.fips {
+            findings.notes.push("FIPS mode: the token gets only approved keys and mechanisms".to_string());
+        }
+        if !profile.unwrap_template {
+            findings.notes.push(
+                "the token does not enforce an unwrap template on the group's storage master key (SMK)"
+                    .to_string(),
+            );
+        }
+        let mut errors = Vec::new();
+        if let Some(identity) = &identity {
+            token.set_group(identity.group);
+            let unlocked = unlock(&token, identity).await.and_then(|keys| {
+                findings.notes.extend(certificates.findings(identity.group, &keys));
+                Ok(LocalChanges::open(&config.dir, identity.group, identity.member, Arc::new(keys))?)
+            });
+            errors.extend(unlocked.err());
+        }
+        match token.inventory().await {
+            Ok(inventory) => {
+                for (group, count) in &inventory.other_groups {
+                    findings.notes.push(format!(
+                        "the token also has {count} keys of another group ({group}), which keyraft does not \
+                         change"
+                    ));
+                }
+                if inventory.foreign > 0 {
+                    let count = inventory.foreign;
+                    findings.notes.push(format!(
+                        "the token also has {count} objects that keyraft did not create and does not change"
+                    ));
+                }
+            }
+            Err(error) => errors.push(StartError::Token(error)),
+        }
+        findings.errors.extend(errors.iter().map(ToString::to_string));
+        let is_token_unavailable = errors.last().is_some_and(StartError::is_token_unavailable);
+        Examination { findings, token: Some(token), is_token_unavailable }
+    })
 }
 
 /// Says which post-quantum keys a token lacks, and which it can only import by value.

@@ -34,10 +34,9 @@ use keyraft_protocol::{
     Response,
 };
 use keyraft_state::State;
-use keyraft_state::raft::TypeConfig;
+use keyraft_state::log::RaftLog;
 use keyraft_state::store::Store;
 use keyraft_token::Token;
-use openraft::storage::RaftLogStorage;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixListener;
@@ -147,9 +146,9 @@ impl RaftTransport for PeerRaftTransport {
 impl Engine {
     /// Starts the member of the configured data directory. Refuses a token that does not belong to this
     /// member. The error says what was found and what to do. Destroys nothing in the token.
-    pub async fn start<L: RaftLogStorage<TypeConfig>>(
+    pub async fn start(
         config: MemberConfig,
-        log: L,
+        log: RaftLog,
         store: Arc<dyn Store>,
     ) -> Result<Self, StartError> {
         Self::start_after_check(config, None, None, None, log, store).await
@@ -157,26 +156,28 @@ impl Engine {
 
     /// Like [`Engine::start`], with peers, and with the token that [`examine`](super::examine) has left open. The
     /// member tells its group which of the `files` exist.
-    pub async fn start_after_check<L: RaftLogStorage<TypeConfig>>(
+    pub fn start_after_check(
         config: MemberConfig,
         formation: Option<Formation>,
         token: Option<Token>,
         files: Option<SecretFiles>,
-        log: L,
+        log: RaftLog,
         store: Arc<dyn Store>,
-    ) -> Result<Self, StartError> {
-        let identity = data_dir::load(&config.dir)?;
-        let token = match token {
-            Some(token) => token,
-            None => open_token(&config).await?,
-        };
-        let started =
-            Self::start_with_token(config, formation, identity, token.clone(), files, (log, store), None)
-                .await;
-        if started.is_err() {
-            token.close().await;
-        }
-        started
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let identity = data_dir::load(&config.dir)?;
+            let token = match token {
+                Some(token) => token,
+                None => open_token(&config).await?,
+            };
+            let started =
+                Self::start_with_token(config, formation, identity, token.clone(), files, (log, store), None)
+                    .await;
+            if started.is_err() {
+                token.close().await;
+            }
+            started
+        })
     }
 
     /// Starts a member in a simulation: it has no listeners and reaches other members through `peers`.
@@ -185,26 +186,28 @@ impl Engine {
     /// # Errors
     /// Like [`Engine::start`].
     #[cfg(feature = "test-hooks")]
-    pub async fn start_simulated<L: RaftLogStorage<TypeConfig>>(
+    pub fn start_simulated(
         config: MemberConfig,
         formation: Option<Formation>,
         environment: Environment,
-        log: L,
+        log: RaftLog,
         store: Arc<dyn Store>,
-    ) -> Result<Self, StartError> {
-        let identity = data_dir::load(&config.dir)?;
-        let token = open_token(&config).await?;
-        Self::start_with_token(config, formation, identity, token, None, (log, store), Some(environment))
-            .await
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let identity = data_dir::load(&config.dir)?;
+            let token = open_token(&config).await?;
+            Self::start_with_token(config, formation, identity, token, None, (log, store), Some(environment))
+                .await
+        })
     }
 
-    async fn start_with_token<L: RaftLogStorage<TypeConfig>>(
+    async fn start_with_token(
         config: MemberConfig,
         formation: Option<Formation>,
         identity: Identity,
         token: Token,
         files: Option<SecretFiles>,
-        (log, store): (L, Arc<dyn Store>),
+        (log, store): (RaftLog, Arc<dyn Store>),
         environment: Option<Environment>,
     ) -> Result<Self, StartError> {
         token.set_group(identity.group);
@@ -324,41 +327,45 @@ impl Engine {
     }
 
     /// Like [`Engine::failed`], and also if only a new process can use the failed token.
-    pub async fn failed_with_probe(&self, probe: &TokenProbe) -> FatalError {
-        let mut fatal = self.service.0.cx.consensus.fatal();
-        let mut given_up = self.progress.given_up();
-        let raft_stopped = async {
-            let reason = fatal.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
-            self.service.0.cx.consensus.wait_until_restart_has_space().await;
-            reason.unwrap_or_else(|| "Raft has stopped".to_string())
-        };
-        let reason = tokio::select! {
-            reason = raft_stopped => reason,
-            unsupported = unsupported_level(&self.service.0.cx) => unsupported.to_string(),
-            reason = token_reopening::wait_until_needed(&self.progress, &self.config, probe) => {
-                return FatalError { reason, restart_helps: true };
-            }
-            Ok(reason) = given_up.wait_for(Option::is_some) => {
-                return FatalError { reason: reason.clone().unwrap_or_default(), restart_helps: true };
-            }
-        };
-        FatalError { reason, restart_helps: false }
+    pub fn failed_with_probe<'a>(&'a self, probe: &'a TokenProbe) -> BoxFuture<'a, FatalError> {
+        Box::pin(async move {
+            let mut fatal = self.service.0.cx.consensus.fatal();
+            let mut given_up = self.progress.given_up();
+            let raft_stopped = async {
+                let reason = fatal.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+                self.service.0.cx.consensus.wait_until_restart_has_space().await;
+                reason.unwrap_or_else(|| "Raft has stopped".to_string())
+            };
+            let reason = tokio::select! {
+                reason = raft_stopped => reason,
+                unsupported = unsupported_level(&self.service.0.cx) => unsupported.to_string(),
+                reason = token_reopening::wait_until_needed(&self.progress, &self.config, probe) => {
+                    return FatalError { reason, restart_helps: true };
+                }
+                Ok(reason) = given_up.wait_for(Option::is_some) => {
+                    return FatalError { reason: reason.clone().unwrap_or_default(), restart_helps: true };
+                }
+            };
+            FatalError { reason, restart_helps: false }
+        })
     }
 
     /// Shuts the member down: it transfers leadership, stops accepting requests, leaves Raft and closes the
     /// token last. Acknowledged writes are already on disk.
-    pub async fn stop(mut self) {
-        self.service.0.primary.step_down_before_stop().await;
-        let cx = &self.service.0.cx;
-        self.tasks.stop(limits::ATTEMPT).await;
-        // A proposal that waits for a quorum ends only when Raft is stopped.
-        cx.consensus.shutdown().await;
-        if !self.tasks.stop(limits::ATTEMPT).await {
-            warn!(code = Event::TaskNotStopped.code(), "a background task did not stop in time");
-        }
-        cx.links.close();
-        self.token().close().await;
-        info!(code = Event::MemberStopped.code(), member = %cx.me, "the member has stopped");
+    pub fn stop(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.service.0.primary.step_down_before_stop().await;
+            let cx = &self.service.0.cx;
+            self.tasks.stop(limits::ATTEMPT).await;
+            // A proposal that waits for a quorum ends only when Raft is stopped.
+            cx.consensus.shutdown().await;
+            if !self.tasks.stop(limits::ATTEMPT).await {
+                warn!(code = Event::TaskNotStopped.code(), "a background task did not stop in time");
+            }
+            cx.links.close();
+            self.token().close().await;
+            info!(code = Event::MemberStopped.code(), member = %cx.me, "the member has stopped");
+        })
     }
 }
 

@@ -7,6 +7,7 @@ use crate::formation::{Decision, EmptyPeer, Formation, Responder, ask, decide};
 use crate::pauses::Pauses;
 use crate::transport::{PeerNetwork, pki};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use keyraft_core::domain::ServingRole;
 use keyraft_core::events::Event;
@@ -40,54 +41,56 @@ pub enum Found {
 
 /// Asks the peers until this machine has joined their group, or has to create it. Without `group`, it takes no part in
 /// the creation of one.
-pub async fn find_group(
-    config: &MemberConfig,
-    formation: &Formation,
+pub fn find_group<'a>(
+    config: &'a MemberConfig,
+    formation: &'a Formation,
     group: Option<InitGroup>,
-    network: &dyn PeerNetwork,
-) -> Result<Found, StartError> {
-    data_dir::check_vacant(&config.dir)?;
-    data_dir::prepare(&config.dir)?;
-    let mut applicant = Applicant {
-        name: config.name.clone(),
-        tls: pki::key_fingerprint(&reuse_or_create_tls_key(config)?)?,
-        domain: config.domain.id(),
-        replaces_namesake: formation.rejoin,
-        serving_role: ServingRole::Active,
-        expects: group.as_ref().map(|group| ExpectedGroup {
-            label: group.label.clone(),
-            recovery_key: group.recovery_key.clone(),
-            is_locked: group.locked,
-        }),
-    };
-    let is_new = group.is_some() && !formation.only_join && !data_dir::removed::exists(&config.dir)?;
-    let (address, peers) = (config.advertise.clone(), formation.peers.clone());
-    let answer = PeerAnswer::Empty { address, peers, expects: applicant.expects.clone() };
-    let empty = Arc::new(EmptyPeer(Responder::new(formation.secret.clone())?, answer));
-    let (mut pauses, mut refusals) = (Pauses::new(ROUND_PAUSE, JOIN_PAUSE_MAX), 0);
-    loop {
-        // The port closes before the join begins, so this machine never says that it is empty while it joins.
-        let invited = tokio::select! {
-            invited = wait_for_invitation(&config.advertise, formation, &applicant, is_new, network) => invited?,
-            source = network.listen(config.listen, empty.clone()), if is_new => {
-                return Err(StartError::Listen { address: config.listen.to_string(), source });
-            }
+    network: &'a dyn PeerNetwork,
+) -> BoxFuture<'a, Result<Found, StartError>> {
+    Box::pin(async move {
+        data_dir::check_vacant(&config.dir)?;
+        data_dir::prepare(&config.dir)?;
+        let mut applicant = Applicant {
+            name: config.name.clone(),
+            tls: pki::key_fingerprint(&reuse_or_create_tls_key(config)?)?,
+            domain: config.domain.id(),
+            replaces_namesake: formation.rejoin,
+            serving_role: ServingRole::Active,
+            expects: group.as_ref().map(|group| ExpectedGroup {
+                label: group.label.clone(),
+                recovery_key: group.recovery_key.clone(),
+                is_locked: group.locked,
+            }),
         };
-        let Some((invitation, role)) = invited else {
-            return Ok(Found::MustCreate(group.expect("only a new machine creates a group")));
-        };
-        applicant.serving_role = role;
-        match join_through(config, invitation, network).await {
-            Ok(_) => return Ok(Found::Joined),
-            Err(error @ StartError::NoMemberReachable(_)) => log_wait(&error),
-            Err(error @ (StartError::Group(_) | StartError::Handshake(_))) if refusals < REFUSALS_MAX => {
-                refusals += 1;
-                log_wait(&error);
+        let is_new = group.is_some() && !formation.only_join && !data_dir::removed::exists(&config.dir)?;
+        let (address, peers) = (config.advertise.clone(), formation.peers.clone());
+        let answer = PeerAnswer::Empty { address, peers, expects: applicant.expects.clone() };
+        let empty = Arc::new(EmptyPeer(Responder::new(formation.secret.clone())?, answer));
+        let (mut pauses, mut refusals) = (Pauses::new(ROUND_PAUSE, JOIN_PAUSE_MAX), 0);
+        loop {
+            // The port closes before the join begins, so this machine never says that it is empty while it joins.
+            let invited = tokio::select! {
+                invited = wait_for_invitation(&config.advertise, formation, &applicant, is_new, network) => invited?,
+                source = network.listen(config.listen, empty.clone()), if is_new => {
+                    return Err(StartError::Listen { address: config.listen.to_string(), source });
+                }
+            };
+            let Some((invitation, role)) = invited else {
+                return Ok(Found::MustCreate(group.expect("only a new machine creates a group")));
+            };
+            applicant.serving_role = role;
+            match join_through(config, invitation, network).await {
+                Ok(_) => return Ok(Found::Joined),
+                Err(error @ StartError::NoMemberReachable(_)) => log_wait(&error),
+                Err(error @ (StartError::Group(_) | StartError::Handshake(_))) if refusals < REFUSALS_MAX => {
+                    refusals += 1;
+                    log_wait(&error);
+                }
+                Err(error) => return Err(error),
             }
-            Err(error) => return Err(error),
+            sleep(pauses.next_pause()).await;
         }
-        sleep(pauses.next_pause()).await;
-    }
+    })
 }
 
 /// None if this machine has to create the group.
@@ -150,17 +153,19 @@ fn log_wait(why: &dyn std::fmt::Display) {
 }
 
 /// Asks each peer once whether this member was removed. None if no peer with a quorum answers.
-pub async fn is_removed(
-    identity: &data_dir::Identity,
-    formation: &Formation,
-    network: &dyn PeerNetwork,
-) -> Option<bool> {
-    let request = PeerRequest::IsRemoved(identity.group, identity.epoch, identity.member);
-    let mut pending: FuturesUnordered<_> =
-        formation.peers.iter().map(|peer| ask(network, &formation.secret, peer, &request)).collect();
-    loop {
-        if let Ok(PeerAnswer::IsRemoved(is_removed)) = pending.next().await? {
-            return Some(is_removed);
+pub fn is_removed<'a>(
+    identity: &'a data_dir::Identity,
+    formation: &'a Formation,
+    network: &'a dyn PeerNetwork,
+) -> BoxFuture<'a, Option<bool>> {
+    Box::pin(async move {
+        let request = PeerRequest::IsRemoved(identity.group, identity.epoch, identity.member);
+        let mut pending: FuturesUnordered<_> =
+            formation.peers.iter().map(|peer| ask(network, &formation.secret, peer, &request)).collect();
+        loop {
+            if let Ok(PeerAnswer::IsRemoved(is_removed)) = pending.next().await? {
+                return Some(is_removed);
+            }
         }
-    }
+    })
 }

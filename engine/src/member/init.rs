@@ -16,14 +16,13 @@ use keyraft_core::domain::{
 };
 use keyraft_custody::envelope::{EnvelopeKey, seal_bytes, tags};
 use keyraft_protocol::{Channel, RaftCall, Roster, RosterRow, SecretBytes};
-use keyraft_state::raft::TypeConfig;
+use keyraft_state::log::RaftLog;
 use keyraft_state::store::Store;
 use keyraft_state::{
     Author, Authority, Bootstrap, Command, CommandResult, KmipAuthorityChange, Lock, LockChange,
     LockRejection, PinChange, Smk, State, TaggedSmk,
 };
 use keyraft_token::{NewSmk, Token};
-use openraft::storage::RaftLogStorage;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -189,100 +188,104 @@ async fn first_generation(
 
 /// Creates a group with this member as its first. Everything is on disk when this returns, and nothing is
 /// running.
-pub async fn init<L: RaftLogStorage<TypeConfig>>(
+pub fn init(
     config: &MemberConfig,
     group: InitGroup,
-    log: L,
+    log: RaftLog,
     store: Arc<dyn Store>,
-) -> Result<(), StartError> {
-    data_dir::check_vacant(&config.dir)?;
-    key_for_locking(&group)?;
-    let envelope_key = EnvelopeKey::generate().map_err(|error| StartError::Random(error.to_string()))?;
-    let mut commands = pin_commands(&group, &envelope_key)?;
-    data_dir::prepare(&config.dir)?;
-    let id = GroupId(random()?);
-    commands.extend(kmip_authority_commands(id, &envelope_key)?);
-    let token = open_token(config).await?;
-    token.set_group(id);
-    let keys = token.prove_member_keys().await?;
-    let locked_envelope_key = envelope_key.encrypt_to(&token, &keys.unlock_key)?;
-    commands.extend(lock_commands(config, &token, &group, &envelope_key).await?);
-    let smk = first_generation(&token, &group, &envelope_key).await?;
+) -> BoxFuture<'_, Result<(), StartError>> {
+    Box::pin(async move {
+        data_dir::check_vacant(&config.dir)?;
+        key_for_locking(&group)?;
+        let envelope_key = EnvelopeKey::generate().map_err(|error| StartError::Random(error.to_string()))?;
+        let mut commands = pin_commands(&group, &envelope_key)?;
+        data_dir::prepare(&config.dir)?;
+        let id = GroupId(random()?);
+        commands.extend(kmip_authority_commands(id, &envelope_key)?);
+        let token = open_token(config).await?;
+        token.set_group(id);
+        let keys = token.prove_member_keys().await?;
+        let locked_envelope_key = envelope_key.encrypt_to(&token, &keys.unlock_key)?;
+        commands.extend(lock_commands(config, &token, &group, &envelope_key).await?);
+        let smk = first_generation(&token, &group, &envelope_key).await?;
 
-    let (authority, authority_key) = pki::new_authority(id)?;
-    let tls_key = pki::new_tls_key()?;
-    let request = pki::signing_request(&tls_key)?;
-    let certificate = pki::sign(&authority, &authority_key, &request, FIRST_MEMBER, id)?;
-    let tls = pki::fingerprint(&certificate)?;
-    let sealed_key = seal_bytes(&envelope_key, &authority_context(id), &authority_key, random()?)?;
-    let bootstrap = Bootstrap {
-        group: id,
-        epoch: ClusterEpoch(1),
-        label: group.label,
-        info: member_info(config, tls, &keys, token.profile().at_level(Release::current().newest_level)),
-        smk: smk.clone(),
-        authority: Authority { certificate: authority, generation: FIRST_GENERATION, sealed_key },
-        options: group.options,
-    };
-    token.close().await;
-    let consensus = Consensus::start(FIRST_MEMBER, log, store, Arc::new(NoPeers), config.timings).await?;
-    let result = initial_entries(&consensus, bootstrap, commands).await;
-    consensus.shutdown().await;
-    result?;
-    let address = config.advertise.clone();
-    let identity = Identity {
-        level: Release::current().newest_level,
-        group: id,
-        epoch: ClusterEpoch(1),
-        member: FIRST_MEMBER,
-        certificate,
-        tls_key,
-        roster: Roster(vec![RosterRow { member: FIRST_MEMBER, address, tls }]),
-        generations: vec![LockedGeneration {
-            generation: FIRST_GENERATION,
-            self_blob: smk.self_blob,
-            locked_envelope_key,
-        }],
-    };
-    Ok(data_dir::save(&config.dir, &identity)?)
+        let (authority, authority_key) = pki::new_authority(id)?;
+        let tls_key = pki::new_tls_key()?;
+        let request = pki::signing_request(&tls_key)?;
+        let certificate = pki::sign(&authority, &authority_key, &request, FIRST_MEMBER, id)?;
+        let tls = pki::fingerprint(&certificate)?;
+        let sealed_key = seal_bytes(&envelope_key, &authority_context(id), &authority_key, random()?)?;
+        let bootstrap = Bootstrap {
+            group: id,
+            epoch: ClusterEpoch(1),
+            label: group.label,
+            info: member_info(config, tls, &keys, token.profile().at_level(Release::current().newest_level)),
+            smk: smk.clone(),
+            authority: Authority { certificate: authority, generation: FIRST_GENERATION, sealed_key },
+            options: group.options,
+        };
+        token.close().await;
+        let consensus = Consensus::start(FIRST_MEMBER, log, store, Arc::new(NoPeers), config.timings).await?;
+        let result = initial_entries(&consensus, bootstrap, commands).await;
+        consensus.shutdown().await;
+        result?;
+        let address = config.advertise.clone();
+        let identity = Identity {
+            level: Release::current().newest_level,
+            group: id,
+            epoch: ClusterEpoch(1),
+            member: FIRST_MEMBER,
+            certificate,
+            tls_key,
+            roster: Roster(vec![RosterRow { member: FIRST_MEMBER, address, tls }]),
+            generations: vec![LockedGeneration {
+                generation: FIRST_GENERATION,
+                self_blob: smk.self_blob,
+                locked_envelope_key,
+            }],
+        };
+        Ok(data_dir::save(&config.dir, &identity)?)
+    })
 }
 
 /// Checks an `init` that has created its group, but was interrupted before it could say so. Changes nothing.
 /// An error if that group has other settings than the `wanted` ones, because a success would not be true.
-pub async fn confirm_init<L: RaftLogStorage<TypeConfig>>(
-    config: &MemberConfig,
-    wanted: &InitGroup,
-    mut log: L,
+pub fn confirm_init<'a>(
+    config: &'a MemberConfig,
+    wanted: &'a InitGroup,
+    mut log: RaftLog,
     store: Arc<dyn Store>,
-) -> Result<(), StartError> {
-    let identity = data_dir::load(&config.dir)?;
-    if identity.epoch != ClusterEpoch(1) {
-        // The interrupted command was a restore.
-        data_dir::check_vacant(&config.dir)?;
-    }
-    let state = raft::read_surviving_log(&mut log, &store).await?.state;
-    let differs = |setting| StartError::CreatedOtherwise { dir: config.dir.clone(), setting };
-    if let Some(setting) = differing_setting(&state, wanted, &config.name) {
-        return Err(differs(setting));
-    }
-    // Also without PINs to compare: the configuration may name another token by now.
-    let (keys, _) = unlock_stopped(config, &identity).await?;
-    for (role, pin, setting) in [
-        (Role::User, &wanted.user_pin, "the user PIN"),
-        (Role::SecurityOfficer, &wanted.so_pin, "the security officer's PIN"),
-    ] {
-        let is_same = match (pin, &state.pins().pin(role).hash) {
-            (Some(pin), Some(hash)) => {
-                let verifier = PinVerifier::open(&keys, (PartitionId::DEFAULT, role), hash)?;
-                verifier.accepts(&verifier.derive_key(pin)?)
-            }
-            (pin, hash) => pin.is_none() && hash.is_none(),
-        };
-        if !is_same {
+) -> BoxFuture<'a, Result<(), StartError>> {
+    Box::pin(async move {
+        let identity = data_dir::load(&config.dir)?;
+        if identity.epoch != ClusterEpoch(1) {
+            // The interrupted command was a restore.
+            data_dir::check_vacant(&config.dir)?;
+        }
+        let state = raft::read_surviving_log(&mut log, &store).await?.state;
+        let differs = |setting| StartError::CreatedOtherwise { dir: config.dir.clone(), setting };
+        if let Some(setting) = differing_setting(&state, wanted, &config.name) {
             return Err(differs(setting));
         }
-    }
-    Ok(())
+        // Also without PINs to compare: the configuration may name another token by now.
+        let (keys, _) = unlock_stopped(config, &identity).await?;
+        for (role, pin, setting) in [
+            (Role::User, &wanted.user_pin, "the user PIN"),
+            (Role::SecurityOfficer, &wanted.so_pin, "the security officer's PIN"),
+        ] {
+            let is_same = match (pin, &state.pins().pin(role).hash) {
+                (Some(pin), Some(hash)) => {
+                    let verifier = PinVerifier::open(&keys, (PartitionId::DEFAULT, role), hash)?;
+                    verifier.accepts(&verifier.derive_key(pin)?)
+                }
+                (pin, hash) => pin.is_none() && hash.is_none(),
+            };
+            if !is_same {
+                return Err(differs(setting));
+            }
+        }
+        Ok(())
+    })
 }
 
 fn differing_setting(state: &State, wanted: &InitGroup, own_name: &str) -> Option<&'static str> {

@@ -10,6 +10,7 @@ use crate::discovery::SeedAddresses;
 use crate::transport::{Directory, JoinConnector, Links, Peers, Pinned, pki};
 use crate::{blocking, raft};
 use futures::TryFutureExt;
+use futures::future::BoxFuture;
 use keyraft_core::domain::{Feature, GroupId, MemberId, TokenCapabilities};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -20,7 +21,7 @@ use keyraft_protocol::{
     Channel, Delivery, Dependencies, FailureKind, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest,
     Request, Response,
 };
-use keyraft_state::raft::LogStorage;
+use keyraft_state::log::RaftLog;
 use keyraft_state::store::Store;
 use keyraft_token::Token;
 use std::path::Path;
@@ -61,18 +62,20 @@ pub async fn join(config: &MemberConfig, invitation: Invitation) -> Result<JoinR
 ///
 /// # Errors
 /// Like [`join`].
-pub async fn join_through(
-    config: &MemberConfig,
+pub fn join_through<'a>(
+    config: &'a MemberConfig,
     invitation: Invitation,
-    connector: &dyn JoinConnector,
-) -> Result<JoinReport, StartError> {
-    data_dir::check_vacant(&config.dir)?;
-    data_dir::prepare(&config.dir)?;
-    let tls_key = reuse_or_create_tls_key(config)?;
-    let token = open_token(config).await?;
-    let joined = join_with(config, &invitation, connector, &token, tls_key).await;
-    token.close().await;
-    save_identity(config, joined?)
+    connector: &'a dyn JoinConnector,
+) -> BoxFuture<'a, Result<JoinReport, StartError>> {
+    Box::pin(async move {
+        data_dir::check_vacant(&config.dir)?;
+        data_dir::prepare(&config.dir)?;
+        let tls_key = reuse_or_create_tls_key(config)?;
+        let token = open_token(config).await?;
+        let joined = join_with(config, &invitation, connector, &token, tls_key).await;
+        token.close().await;
+        save_identity(config, joined?)
+    })
 }
 
 /// Checks that an interrupted `join` has made this directory a member of the `invited` group.
@@ -155,9 +158,9 @@ async fn join_with(
 
 /// Gives a member with a new (or cleared) token the group's keys again, authenticated by the member's own TLS
 /// identity. The member must not be running. Its store has the current addresses of the others.
-pub async fn rejoin_with_new_token<L: LogStorage>(
+pub async fn rejoin_with_new_token(
     config: &MemberConfig,
-    log: L,
+    log: RaftLog,
     store: Arc<dyn Store>,
 ) -> Result<JoinReport, StartError> {
     rejoin_through(config, log, store, |old, directory| {
@@ -168,9 +171,9 @@ pub async fn rejoin_with_new_token<L: LogStorage>(
 }
 
 /// [`rejoin_with_new_token`] over other connections to the members.
-pub async fn rejoin_through<L: LogStorage>(
+pub async fn rejoin_through(
     config: &MemberConfig,
-    mut log: L,
+    mut log: RaftLog,
     store: Arc<dyn Store>,
     peers: impl FnOnce(&Identity, Arc<dyn Directory>) -> Arc<dyn Peers>,
 ) -> Result<JoinReport, StartError> {
@@ -189,54 +192,57 @@ pub async fn rejoin_through<L: LogStorage>(
     save_identity(config, recovered?)
 }
 
-async fn request_secrets(
-    config: &MemberConfig,
-    old: &Identity,
-    token: &Token,
-    links: &dyn Peers,
+fn request_secrets<'a>(
+    config: &'a MemberConfig,
+    old: &'a Identity,
+    token: &'a Token,
+    links: &'a dyn Peers,
     is_locked: bool,
-) -> Result<(Identity, JoinReport), StartError> {
-    token.set_group(old.group);
-    let keys = token.prove_member_keys().await?;
-    token.prove_join().await?;
-    let tls = pki::fingerprint(&old.certificate)?;
-    let others: Vec<_> = old.roster.0.iter().filter(|row| row.member != old.member).collect();
-    let mut attempts = JoinAttempts::new(others.len());
-    for row in others.into_iter().cycle() {
-        let admitted = async {
-            let joiner = JoinerIdentity { group: old.group, transport_key: keys.transport_key.clone(), tls };
-            let (handshake, hello) = begin_handshake(config, joiner).await?;
-            let info = Box::new(member_info(config, tls, &keys, capabilities_for_any_group(token)));
-            let open_request = JoinRequest::Open {
-                invite: None,
-                proof: Vec::new(),
-                info,
-                signing_request: Vec::new(),
-                hello,
+) -> BoxFuture<'a, Result<(Identity, JoinReport), StartError>> {
+    Box::pin(async move {
+        token.set_group(old.group);
+        let keys = token.prove_member_keys().await?;
+        token.prove_join().await?;
+        let tls = pki::fingerprint(&old.certificate)?;
+        let others: Vec<_> = old.roster.0.iter().filter(|row| row.member != old.member).collect();
+        let mut attempts = JoinAttempts::new(others.len());
+        for row in others.into_iter().cycle() {
+            let admitted = async {
+                let joiner =
+                    JoinerIdentity { group: old.group, transport_key: keys.transport_key.clone(), tls };
+                let (handshake, hello) = begin_handshake(config, joiner).await?;
+                let info = Box::new(member_info(config, tls, &keys, capabilities_for_any_group(token)));
+                let open_request = JoinRequest::Open {
+                    invite: None,
+                    proof: Vec::new(),
+                    info,
+                    signing_request: Vec::new(),
+                    hello,
+                };
+                run_handshake(token, handshake, open_request, |request| {
+                    send_join_request(links, row.member, request)
+                })
+                .await
             };
-            run_handshake(token, handshake, open_request, |request| {
-                send_join_request(links, row.member, request)
-            })
-            .await
-        };
-        match admitted.await {
-            Ok(admitted) => {
-                let Identity { level, certificate, tls_key, .. } = old.clone();
-                let (new, report) = install_secrets(token, admitted, tls_key).await?;
-                return Ok((Identity { level, certificate, ..new }, report));
-            }
-            // A token that is not accepted must not look like an unreachable group.
-            Err(StartError::Group(failure)) if is_locked && failure.kind == FailureKind::Refused => {
-                return Err(failure.into());
-            }
-            Err(error) => {
-                if !attempts.continue_after(&row.address, &error).await {
-                    break;
+            match admitted.await {
+                Ok(admitted) => {
+                    let Identity { level, certificate, tls_key, .. } = old.clone();
+                    let (new, report) = install_secrets(token, admitted, tls_key).await?;
+                    return Ok((Identity { level, certificate, ..new }, report));
+                }
+                // A token that is not accepted must not look like an unreachable group.
+                Err(StartError::Group(failure)) if is_locked && failure.kind == FailureKind::Refused => {
+                    return Err(failure.into());
+                }
+                Err(error) => {
+                    if !attempts.continue_after(&row.address, &error).await {
+                        break;
+                    }
                 }
             }
         }
-    }
-    Err(attempts.into_error())
+        Err(attempts.into_error())
+    })
 }
 
 async fn send_join_request(

@@ -3,6 +3,7 @@
 
 use super::{MemberConfig, StartError};
 use crate::blocking::spawn_blocking;
+use futures::future::BoxFuture;
 use keyraft_core::atomic_file;
 use keyraft_core::domain::TokenIdentity;
 use keyraft_core::events::Event;
@@ -20,8 +21,8 @@ pub const REFUSED_PINS_FILE: &str = "refused-pins";
 const FILE_MAX_BYTES: usize = 4096;
 
 /// Opens the token on a separate thread.
-pub(super) async fn open_token(config: &MemberConfig) -> Result<Token, StartError> {
-    log_in_as_user(config, |config| Token::open(config.clone())).await
+pub(super) fn open_token(config: &MemberConfig) -> BoxFuture<'_, Result<Token, StartError>> {
+    Box::pin(async move { log_in_as_user(config, |config| Token::open(config.clone())).await })
 }
 
 /// Tests whether the token can be used with a new session and login. The member may be running.

@@ -28,6 +28,7 @@ mod apply; // applies a command
 mod approvals; // rules that demand several operators, and their requests
 pub mod command; // commands and their results
 mod history; // the digest of the applied entries
+pub mod log; // the Raft log, for all kinds of disks
 mod members; // members, invitations and the in-sync set
 mod objects; // objects
 mod partitions; // partitions and their objects

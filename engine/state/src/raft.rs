@@ -1,7 +1,6 @@
 //! openraft's types for this project.
 
 use crate::{Command, CommandResult};
-use openraft::storage::RaftLogStorage;
 
 openraft::declare_raft_types!(
     /// openraft's configuration of types. Addresses are stored in the member list and not in Raft's
@@ -27,10 +26,6 @@ pub type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 /// Raft's membership as it is stored.
 pub type Membership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
-
-pub trait LogStorage: RaftLogStorage<TypeConfig> {}
-
-impl<L: RaftLogStorage<TypeConfig>> LogStorage for L {}
 
 /// The identity of a leader in log ids.
 pub type LeaderId = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;

@@ -3,11 +3,13 @@
 
 use super::ConsensusError;
 use super::snapshot_store::blocking;
+use futures::future::BoxFuture;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex, MemberId, MemberInfo};
 use keyraft_core::limits::FORCED_GAP;
 use keyraft_state::State;
-use keyraft_state::raft::{LeaderId, LogId, Membership, TypeConfig, Vote};
+use keyraft_state::log::RaftLog;
+use keyraft_state::raft::{LeaderId, LogId, Membership, Vote};
 use keyraft_state::store::{Checkpoint, Store};
 use openraft::storage::RaftLogStorage;
 use openraft::{EmptyNode, EntryPayload, RaftLogReader};
@@ -33,10 +35,7 @@ pub struct SurvivingLog {
 
 /// Refuses a log that does not continue the checkpoint without a gap. The missing entries would be lost
 /// unnoticed, because the log's reader starts at the first existing entry.
-pub(super) async fn check_no_gap<L: RaftLogStorage<TypeConfig>>(
-    log: &mut L,
-    checkpoint: Option<LogId>,
-) -> Result<(), ConsensusError> {
+pub(super) async fn check_no_gap(log: &mut RaftLog, checkpoint: Option<LogId>) -> Result<(), ConsensusError> {
     let next_index = |last: Option<LogId>| last.map_or(0, |last| last.index + 1);
     let first = next_index(log.get_log_state().await?.last_purged_log_id);
     if first <= next_index(checkpoint) {
@@ -50,53 +49,55 @@ pub(super) async fn check_no_gap<L: RaftLogStorage<TypeConfig>>(
 }
 
 /// Reads the log and the checkpoint. Changes nothing.
-pub async fn read_surviving_log<L: RaftLogStorage<TypeConfig>>(
-    log: &mut L,
-    store: &Arc<dyn Store>,
-) -> Result<SurvivingLog, ConsensusError> {
-    let checkpoint_store = store.clone();
-    let checkpoint = blocking(move || checkpoint_store.load_checkpoint()).await?.unwrap_or_default();
-    let Checkpoint { mut last, mut membership, mut state } = checkpoint;
-    check_no_gap(log, last).await?;
-    let mut contents = Vec::new();
-    let committed = log.read_committed().await?;
-    let log_state = log.get_log_state().await?;
-    let end = log_state.last_log_id.map_or(0, |last| last.index + 1);
-    let mut next = last.map_or(0, |last| last.index + 1);
-    let committed_end = committed.max(last).map_or(0, |id| id.index + 1);
-    let uncertain = end.saturating_sub(committed_end);
-    let mut reader = log.get_log_reader().await;
-    let vote = reader.read_vote().await?;
-    while next < end {
-        let entries = reader.limited_get_log_entries(next, end).await?;
-        if entries.first().is_none_or(|entry| entry.log_id.index != next) {
-            return Err(ConsensusError::stopped(format!("log entry {next} is missing")));
-        }
-        for entry in entries {
-            next = entry.log_id.index + 1;
-            last = Some(entry.log_id);
-            match entry.payload {
-                EntryPayload::Blank => {}
-                EntryPayload::Membership(voters) => {
-                    membership = Membership::new(Some(entry.log_id), voters);
-                }
-                EntryPayload::Normal(command) => {
-                    contents.extend(state.apply(LogIndex(entry.log_id.index), command).contents);
-                }
+pub fn read_surviving_log<'a>(
+    log: &'a mut RaftLog,
+    store: &'a Arc<dyn Store>,
+) -> BoxFuture<'a, Result<SurvivingLog, ConsensusError>> {
+    Box::pin(async move {
+        let checkpoint_store = store.clone();
+        let checkpoint = blocking(move || checkpoint_store.load_checkpoint()).await?.unwrap_or_default();
+        let Checkpoint { mut last, mut membership, mut state } = checkpoint;
+        check_no_gap(log, last).await?;
+        let mut contents = Vec::new();
+        let committed = log.read_committed().await?;
+        let log_state = log.get_log_state().await?;
+        let end = log_state.last_log_id.map_or(0, |last| last.index + 1);
+        let mut next = last.map_or(0, |last| last.index + 1);
+        let committed_end = committed.max(last).map_or(0, |id| id.index + 1);
+        let uncertain = end.saturating_sub(committed_end);
+        let mut reader = log.get_log_reader().await;
+        let vote = reader.read_vote().await?;
+        while next < end {
+            let entries = reader.limited_get_log_entries(next, end).await?;
+            if entries.first().is_none_or(|entry| entry.log_id.index != next) {
+                return Err(ConsensusError::stopped(format!("log entry {next} is missing")));
             }
-            state.skip(LogIndex(entry.log_id.index));
+            for entry in entries {
+                next = entry.log_id.index + 1;
+                last = Some(entry.log_id);
+                match entry.payload {
+                    EntryPayload::Blank => {}
+                    EntryPayload::Membership(voters) => {
+                        membership = Membership::new(Some(entry.log_id), voters);
+                    }
+                    EntryPayload::Normal(command) => {
+                        contents.extend(state.apply(LogIndex(entry.log_id.index), command).contents);
+                    }
+                }
+                state.skip(LogIndex(entry.log_id.index));
+            }
         }
-    }
-    let voters = membership.membership().voter_ids().map(MemberId).collect();
-    Ok(SurvivingLog {
-        state,
-        voters,
-        uncertain,
-        last,
-        is_restored: false,
-        is_from_backup: false,
-        vote,
-        contents,
+        let voters = membership.membership().voter_ids().map(MemberId).collect();
+        Ok(SurvivingLog {
+            state,
+            voters,
+            uncertain,
+            last,
+            is_restored: false,
+            is_from_backup: false,
+            vote,
+            contents,
+        })
     })
 }
 
@@ -130,11 +131,11 @@ impl SurvivingLog {
     /// Replaces the old epoch by a new one whose only member and voter is `me`, with the data in `info`. If
     /// this is interrupted at any point, the store contains the old epoch or the new one, and repeating it
     /// completes the change.
-    pub async fn force_new_cluster<L: RaftLogStorage<TypeConfig>>(
+    pub async fn force_new_cluster(
         self,
         me: MemberId,
         info: MemberInfo,
-        log: &mut L,
+        log: &mut RaftLog,
         store: &Arc<dyn Store>,
     ) -> Result<(), ConsensusError> {
         let last_term = self.last.map_or(0, |last| last.leader_id.term);

@@ -11,21 +11,22 @@
 //! [`Store::save_checkpoint`] complete immediately, even while the disk hangs.
 
 use super::message::encode;
+use futures::future::BoxFuture;
 use imbl::OrdMap;
 use keyraft_core::domain::{ContentKey, Envelope};
 use keyraft_core::mutant;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::simulation::pace::Pace;
+use keyraft_state::log::{LogStore, RaftLog};
 use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote};
 use keyraft_state::store::{Checkpoint, Store};
-use openraft::storage::{IOFlushed, RaftLogStorage};
-use openraft::{LogState, OptionalSend, RaftLogReader};
+use openraft::LogState;
+use openraft::storage::IOFlushed;
 use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::VecDeque;
-use std::fmt::Debug;
 use std::io;
-use std::ops::RangeBounds;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -160,14 +161,15 @@ impl ModelDisk {
     ///
     /// # Errors
     /// The disk has a fault.
-    pub fn log(&self) -> io::Result<ModelLog> {
+    pub fn log(&self) -> io::Result<RaftLog> {
         let mut journal = self.journal.lock();
         if journal.fault == Some(DiskFault::Fails) {
             return Err(io::Error::other("the model disk fails"));
         }
         let end = journal.end();
         journal.sync(end)?;
-        Ok(ModelLog { disk: self.clone(), process: journal.process, flushes: Arc::default() })
+        let log = ModelLog { disk: self.clone(), process: journal.process, flushes: Arc::default() };
+        Ok(RaftLog::new(Arc::new(log)))
     }
 
     /// The store, for the current process.
@@ -270,7 +272,7 @@ struct Flushes {
 
 /// openraft's log and vote on a [`ModelDisk`]. Clones share it. Must be used within a tokio runtime.
 #[derive(Clone)]
-pub struct ModelLog {
+struct ModelLog {
     disk: ModelDisk,
     process: u64,
     flushes: Arc<Mutex<Flushes>>,
@@ -328,82 +330,74 @@ impl ModelLog {
     }
 }
 
-impl RaftLogReader<TypeConfig> for ModelLog {
-    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
-        &mut self,
-        range: RB,
-    ) -> Result<Vec<Entry>, io::Error> {
-        self.read(|layout| layout.entries.range(range).map(|(_, entry)| entry.clone()).collect())
+impl LogStore for ModelLog {
+    fn entries(&self, indexes: Range<u64>) -> io::Result<Vec<Entry>> {
+        self.read(|layout| layout.entries.range(indexes).map(|(_, entry)| entry.clone()).collect())
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        self.read(|layout| layout.vote)
-    }
-}
-
-impl RaftLogStorage<TypeConfig> for ModelLog {
-    type LogReader = Self;
-
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
+    fn log_state(&self) -> io::Result<LogState<TypeConfig>> {
         self.read(|layout| LogState { last_purged_log_id: layout.purged, last_log_id: layout.last() })
     }
 
-    async fn get_log_reader(&mut self) -> Self {
-        self.clone()
+    fn vote(&self) -> io::Result<Option<Vote>> {
+        self.read(|layout| layout.vote)
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.disk.journal.lock().check_space()?;
-        if mutant::is_on(Mutant::ForgetTheVote) {
-            return Ok(());
-        }
-        self.write(|layout| layout.vote = Some(*vote))?;
-        self.flushed().await
+    fn save_vote(&self, vote: Vote) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            self.disk.journal.lock().check_space()?;
+            if mutant::is_on(Mutant::ForgetTheVote) {
+                return Ok(());
+            }
+            self.write(|layout| layout.vote = Some(vote))?;
+            self.flushed().await
+        })
     }
 
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+    fn save_committed(&self, committed: Option<LogId>) -> io::Result<()> {
         self.write(|layout| layout.committed = committed)
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+    fn committed(&self) -> io::Result<Option<LogId>> {
         self.read(|layout| layout.committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
-    where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        self.disk.journal.lock().check_space()?;
-        let entries: Vec<Entry> = entries.into_iter().collect();
-        let expected = self.read(|layout| layout.last())?.map(|last| last.index + 1);
-        let first = expected.or(entries.first().map(|entry| entry.log_id.index)).unwrap_or_default();
-        if let Some((entry, index)) =
-            entries.iter().zip(first..).find(|(entry, at)| entry.log_id.index != *at)
-        {
-            let what = format!("entry {} was appended where {index} belongs", entry.log_id.index);
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
-        }
-        self.disk.journal.lock().report(&entries)?;
-        self.write(|layout| layout.entries.extend(entries.into_iter().map(|e| (e.log_id.index, e))))?;
-        self.flush(Box::new(move |result| callback.io_completed(result)));
-        Ok(())
-    }
-
-    async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        let end = last.map_or(0, |last| last.index + 1);
-        self.write(|layout| layout.entries = layout.entries.split(&end).0)?;
-        self.flushed().await
-    }
-
-    async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        self.write(|layout| {
-            if !mutant::is_on(Mutant::ForgetLastPurged) {
-                layout.purged = layout.purged.max(Some(upto));
+    fn append(&self, entries: Vec<Entry>, callback: IOFlushed<TypeConfig>) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            self.disk.journal.lock().check_space()?;
+            let expected = self.read(|layout| layout.last())?.map(|last| last.index + 1);
+            let first = expected.or(entries.first().map(|entry| entry.log_id.index)).unwrap_or_default();
+            if let Some((entry, index)) =
+                entries.iter().zip(first..).find(|(entry, at)| entry.log_id.index != *at)
+            {
+                let what = format!("entry {} was appended where {index} belongs", entry.log_id.index);
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
             }
-            layout.entries = layout.entries.split(&upto.index).1;
-        })?;
-        self.flushed().await
+            self.disk.journal.lock().report(&entries)?;
+            self.write(|layout| layout.entries.extend(entries.into_iter().map(|e| (e.log_id.index, e))))?;
+            self.flush(Box::new(move |result| callback.io_completed(result)));
+            Ok(())
+        })
+    }
+
+    fn truncate_after(&self, last: Option<LogId>) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let end = last.map_or(0, |last| last.index + 1);
+            self.write(|layout| layout.entries = layout.entries.split(&end).0)?;
+            self.flushed().await
+        })
+    }
+
+    fn purge(&self, upto: LogId) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            self.write(|layout| {
+                if !mutant::is_on(Mutant::ForgetLastPurged) {
+                    layout.purged = layout.purged.max(Some(upto));
+                }
+                layout.entries = layout.entries.split(&upto.index).1;
+            })?;
+            self.flushed().await
+        })
     }
 }
 

@@ -15,11 +15,13 @@ use super::settings::{Timings, config};
 use super::snapshot_store::{SnapshotStore, blocking};
 use super::state_machine::StateMachine;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use keyraft_core::codec;
 use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits::{APPEND_MAX_BYTES, OVERALL, RETRY_PAUSE};
 use keyraft_protocol::RaftCall;
+use keyraft_state::log::RaftLog;
 use keyraft_state::raft::TypeConfig;
 use keyraft_state::store::Store;
 use keyraft_state::{Bootstrap, Command, CommandResult, ObjectChange, Rejection};
@@ -27,7 +29,6 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::metrics::WaitError;
-use openraft::storage::RaftLogStorage;
 use openraft::{EmptyNode, Instant, LinearizerOption, Raft, RaftMetrics, ReadPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -74,68 +75,73 @@ impl Inner {
 
 impl Consensus {
     /// Starts with the content of log and store. Both are empty for a new member, which the leader will
-    /// contact.
-    pub async fn start<L: RaftLogStorage<TypeConfig>>(
+    /// contact. The future is boxed, so that openraft is compiled only in this crate.
+    pub fn start(
         me: MemberId,
-        mut log: L,
+        mut log: RaftLog,
         store: Arc<dyn Store>,
         links: Arc<dyn RaftTransport>,
         timings: Timings,
-    ) -> Result<Self, ConsensusError> {
-        let config = Arc::new(config(timings)?);
-        let (disk, withheld) = (Arc::new(DiskKeeper::new(store.clone())), Arc::<AtomicU64>::default());
-        let snapshot_store = Arc::new(blocking(move || SnapshotStore::open(store)).await?);
-        check_no_gap(&mut log, snapshot_store.state().live().last).await?;
-        let rollback_detector = Arc::new(RollbackDetector::default());
-        let leader_transfers = Arc::new(LeaderTransfers::default());
-        let lease = timings.election_max;
-        let history = Arc::new(HistoryCheck::new(Arc::downgrade(snapshot_store.state()), lease));
-        let networks = NetworkFactory::new(
-            me,
-            links,
-            rollback_detector.clone(),
-            history.clone(),
-            leader_transfers.clone(),
-            withheld.clone(),
-        );
-        let machine = StateMachine::new(snapshot_store.clone());
-        let raft = Raft::new(me.0, config, networks, log, machine).await.map_err(ConsensusError::stopped)?;
-        let (leadership, fatal) = watch_metrics(me, raft.metrics());
-        let metrics = raft.metrics();
-        history.has_quorum.get_or_init(|| Box::new(move |time| has_quorum(&metrics.borrow_watched(), time)));
-        let rpc_server = RpcServer::new(
-            raft.clone(),
-            snapshot_store.clone(),
-            disk.clone(),
-            rollback_detector.clone(),
-            history.clone(),
-            leader_transfers.clone(),
-            lease,
-        );
-        let changing = tokio::sync::Mutex::new(());
-        let inner = Arc::new(Inner {
-            me,
-            erased: AtomicU64::new(0),
-            proposals: Proposals::start(
+    ) -> BoxFuture<'static, Result<Self, ConsensusError>> {
+        Box::pin(async move {
+            let config = Arc::new(config(timings)?);
+            let (disk, withheld) = (Arc::new(DiskKeeper::new(store.clone())), Arc::<AtomicU64>::default());
+            let snapshot_store = Arc::new(blocking(move || SnapshotStore::open(store)).await?);
+            check_no_gap(&mut log, snapshot_store.state().live().last).await?;
+            let rollback_detector = Arc::new(RollbackDetector::default());
+            let leader_transfers = Arc::new(LeaderTransfers::default());
+            let lease = timings.election_max;
+            let history = Arc::new(HistoryCheck::new(Arc::downgrade(snapshot_store.state()), lease));
+            let networks = NetworkFactory::new(
+                me,
+                links,
+                rollback_detector.clone(),
+                history.clone(),
+                leader_transfers.clone(),
+                withheld.clone(),
+            );
+            let machine = StateMachine::new(snapshot_store.clone());
+            let raft =
+                Raft::new(me.0, config, networks, log, machine).await.map_err(ConsensusError::stopped)?;
+            let (leadership, fatal) = watch_metrics(me, raft.metrics());
+            let metrics = raft.metrics();
+            history
+                .has_quorum
+                .get_or_init(|| Box::new(move |time| has_quorum(&metrics.borrow_watched(), time)));
+            let rpc_server = RpcServer::new(
                 raft.clone(),
-                TermMarker::new(Arc::downgrade(snapshot_store.state()), leadership.clone()),
-            ),
-            raft,
-            snapshot_store,
-            disk,
-            withheld,
-            rpc_server,
-            rollback_detector,
-            history,
-            leader_transfers,
-            lease,
-            heartbeat: timings.heartbeat,
-            leadership,
-            fatal,
-            changing,
-            is_shut_down: AtomicBool::new(false),
-        });
-        Ok(Self { inner })
+                snapshot_store.clone(),
+                disk.clone(),
+                rollback_detector.clone(),
+                history.clone(),
+                leader_transfers.clone(),
+                lease,
+            );
+            let changing = tokio::sync::Mutex::new(());
+            let inner = Arc::new(Inner {
+                me,
+                erased: AtomicU64::new(0),
+                proposals: Proposals::start(
+                    raft.clone(),
+                    TermMarker::new(Arc::downgrade(snapshot_store.state()), leadership.clone()),
+                ),
+                raft,
+                snapshot_store,
+                disk,
+                withheld,
+                rpc_server,
+                rollback_detector,
+                history,
+                leader_transfers,
+                lease,
+                heartbeat: timings.heartbeat,
+                leadership,
+                fatal,
+                changing,
+                is_shut_down: AtomicBool::new(false),
+            });
+            Ok(Self { inner })
+        })
     }
 
     /// Creates a group with this member as its only voter. After a crash, the same call completes the

@@ -43,17 +43,17 @@ use crate::blocking::spawn_blocking;
 use crate::local_changes::{LocalChangeList, LocalChanges};
 use crate::raft::{ConsensusError, SurvivingLog};
 use crate::transport::pki;
+use futures::future::BoxFuture;
 use keyraft_core::domain::{
     ClusterEpoch, Generation, MemberId, MemberInfo, ObjectId, Release, WrapAlgorithm,
 };
 use keyraft_core::events::Event;
 use keyraft_custody::backup::BackupError;
 use keyraft_protocol::{BackupSummary, Roster, RosterRow};
-use keyraft_state::raft::TypeConfig;
+use keyraft_state::log::RaftLog;
 use keyraft_state::store::Store;
 use keyraft_token::{RecoveryKey, Token};
 use new_token::RestoredMember;
-use openraft::storage::RaftLogStorage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 pub use survivor::{RecoveryCheck, RecoveryPlan};
@@ -96,10 +96,10 @@ struct NewEpoch {
 
 impl VerifiedBackup {
     /// Creates a member from this backup, in a vacant data directory with an empty store.
-    pub async fn restore<L: RaftLogStorage<TypeConfig>>(
+    pub async fn restore(
         self,
         config: &MemberConfig,
-        log: L,
+        log: RaftLog,
         store: Arc<dyn Store>,
     ) -> Result<RestoreReport, StartError> {
         self.check_confirmed()?;
@@ -118,57 +118,59 @@ impl VerifiedBackup {
     }
 }
 
-async fn begin_epoch<L: RaftLogStorage<TypeConfig>>(
+fn begin_epoch(
     config: &MemberConfig,
     mut source: StateSource,
     keys: KeySource,
-    mut log: L,
+    mut log: RaftLog,
     store: Arc<dyn Store>,
-) -> Result<NewEpoch, StartError> {
-    let (member, dir) = (source.member, &config.dir);
-    let (mut identity, mut info) = match keys {
-        KeySource::OwnToken(identity) => {
-            (*identity, source.log.state.member(member).ok_or(StartError::NotInGroup)?.info.clone())
-        }
-        KeySource::RecoveryKey { key, accepted } => {
-            let token = open_token(config).await?;
-            let restored = restore_token(config, &token, &mut source, &key, &accepted).await;
-            token.close().await;
-            restored?
-        }
-    };
-    let StateSource { log: mut old, backup, notice, .. } = source;
-    identity.epoch = ClusterEpoch(old.state.group().ok_or(StartError::NotInGroup)?.epoch.0 + 1);
-    // An interrupted `recover` may have given the member a certificate that the member list does not have.
-    info.tls = pki::fingerprint(&identity.certificate)?;
-    info.release = Release::current();
-    identity.roster = Roster(vec![RosterRow { member, address: info.address.clone(), tls: info.tls }]);
-    let save_identity =
-        || data_dir::save_force_notice(dir, &notice).and_then(|()| data_dir::save(dir, &identity));
+) -> BoxFuture<'_, Result<NewEpoch, StartError>> {
+    Box::pin(async move {
+        let (member, dir) = (source.member, &config.dir);
+        let (mut identity, mut info) = match keys {
+            KeySource::OwnToken(identity) => {
+                (*identity, source.log.state.member(member).ok_or(StartError::NotInGroup)?.info.clone())
+            }
+            KeySource::RecoveryKey { key, accepted } => {
+                let token = open_token(config).await?;
+                let restored = restore_token(config, &token, &mut source, &key, &accepted).await;
+                token.close().await;
+                restored?
+            }
+        };
+        let StateSource { log: mut old, backup, notice, .. } = source;
+        identity.epoch = ClusterEpoch(old.state.group().ok_or(StartError::NotInGroup)?.epoch.0 + 1);
+        // An interrupted `recover` may have given the member a certificate that the member list does not have.
+        info.tls = pki::fingerprint(&identity.certificate)?;
+        info.release = Release::current();
+        identity.roster = Roster(vec![RosterRow { member, address: info.address.clone(), tls: info.tls }]);
+        let save_identity =
+            || data_dir::save_force_notice(dir, &notice).and_then(|()| data_dir::save(dir, &identity));
 
-    let mut new =
-        NewEpoch { epoch: identity.epoch, unsupported: BTreeMap::new(), unsupported_kept: Vec::new() };
-    let Some(mut backup) = backup else {
-        save_identity()?;
-        old.force_new_cluster(member, info, &mut log, &store).await?;
-        return Ok(new);
-    };
-    for (object, reason) in store_objects(&mut backup, &*store, &info)? {
-        match old.state.kept(object) {
-            Some(_) => new.unsupported_kept.push(object),
-            None => drop(new.unsupported.insert(object, reason)),
+        let mut new =
+            NewEpoch { epoch: identity.epoch, unsupported: BTreeMap::new(), unsupported_kept: Vec::new() };
+        let Some(mut backup) = backup else {
+            save_identity()?;
+            old.force_new_cluster(member, info, &mut log, &store).await?;
+            return Ok(new);
+        };
+        for (object, reason) in store_objects(&mut backup, &*store, &info)? {
+            match old.state.kept(object) {
+                Some(_) => new.unsupported_kept.push(object),
+                None => drop(new.unsupported.insert(object, reason)),
+            }
         }
-    }
-    old.state.count_as_backed_up(backup.summary().created);
-    old.state.reset_exclusions(member, &new.unsupported);
-    old.force_new_cluster(member, info, &mut log, &store).await?;
-    // The member that created the backup had the same id, and so the same handles in its own slot.
-    let skipped = u32::from_be_bytes(random()?);
-    let own_slot = LocalChanges::open(dir, identity.group, member, Arc::default())?;
-    let empty = own_slot.list();
-    own_slot.save(&empty, LocalChangeList::new(identity.group, member).skipping_ids(skipped))?;
-    save_identity()?;
-    Ok(new)
+        old.state.count_as_backed_up(backup.summary().created);
+        old.state.reset_exclusions(member, &new.unsupported);
+        old.force_new_cluster(member, info, &mut log, &store).await?;
+        // The member that created the backup had the same id, and so the same handles in its own slot.
+        let skipped = u32::from_be_bytes(random()?);
+        let own_slot = LocalChanges::open(dir, identity.group, member, Arc::default())?;
+        let empty = own_slot.list();
+        own_slot.save(&empty, LocalChangeList::new(identity.group, member).skipping_ids(skipped))?;
+        save_identity()?;
+        Ok(new)
+    })
 }
 
 /// Puts the group's SMKs into the token, and records that in the state. Returns the member as it is with this token.

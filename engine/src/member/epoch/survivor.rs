@@ -18,11 +18,10 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use keyraft_custody::envelope;
 use keyraft_protocol::{Channel, Hello, MemberRequest, Request, Roster, RosterRow};
-use keyraft_state::raft::TypeConfig;
+use keyraft_state::log::RaftLog;
 use keyraft_state::store::Store;
 use keyraft_state::{Phase, State, SyncState};
 use keyraft_token::RecoveryKey;
-use openraft::storage::RaftLogStorage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -49,25 +48,29 @@ pub struct RecoveryCheck {
 }
 
 /// The survivor's store, and the result of the check.
-pub struct RecoveryPlan<L> {
+pub struct RecoveryPlan {
     surviving_log: SurvivingLog,
     keys: KeySource,
     check: RecoveryCheck,
-    log: L,
+    log: RaftLog,
     store: Arc<dyn Store>,
 }
 
-impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
+impl RecoveryPlan {
     /// Reads the store of a member that is not running, and asks the other members whether they are alive.
     /// Changes nothing. Refused if the members that answer form a quorum.
-    pub async fn examine(config: &MemberConfig, log: L, store: Arc<dyn Store>) -> Result<Self, StartError> {
+    pub async fn examine(
+        config: &MemberConfig,
+        log: RaftLog,
+        store: Arc<dyn Store>,
+    ) -> Result<Self, StartError> {
         Self::examine_through(config, log, store, links).await
     }
 
     /// [`Self::examine`] over other connections to the members.
     pub async fn examine_through(
         config: &MemberConfig,
-        mut log: L,
+        mut log: RaftLog,
         store: Arc<dyn Store>,
         peers: impl FnOnce(&Identity, ClusterEpoch, Arc<dyn Directory>) -> Arc<dyn Peers>,
     ) -> Result<Self, StartError> {
@@ -109,7 +112,7 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         config: &MemberConfig,
         recovery: RecoveryKey,
         discard_others: bool,
-        log: L,
+        log: RaftLog,
         store: Arc<dyn Store>,
     ) -> Result<Self, StartError> {
         Self::examine_restore_through(config, recovery, discard_others, log, store, &Pinned).await
@@ -120,7 +123,7 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
         config: &MemberConfig,
         recovery: RecoveryKey,
         discard_others: bool,
-        mut log: L,
+        mut log: RaftLog,
         store: Arc<dyn Store>,
         connector: &dyn JoinConnector,
     ) -> Result<Self, StartError> {
@@ -170,9 +173,9 @@ impl<L: RaftLogStorage<TypeConfig>> RecoveryPlan<L> {
 }
 
 /// The epoch is that of the store. The identity has the next one after an interruption.
-async fn read_survivor<L: RaftLogStorage<TypeConfig>>(
+async fn read_survivor(
     config: &MemberConfig,
-    log: &mut L,
+    log: &mut RaftLog,
     store: &Arc<dyn Store>,
 ) -> Result<(Identity, SurvivingLog, ClusterEpoch), StartError> {
     let identity = data_dir::load(&config.dir)?;

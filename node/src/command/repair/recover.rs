@@ -8,10 +8,11 @@ use crate::command::install::new_token::{
     CreateToken, created_member_output, new_token_so_pin, so_pin_source,
 };
 use crate::command::prelude::*;
-use crate::engine::{self, Survivor};
+use crate::engine;
 use crate::recovery_key::read_private;
 use crate::secret::SecretPurpose;
 use clap::builder::Resettable;
+use keyraft_engine::member::RecoveryPlan;
 use keyraft_engine::member::old_data_dir;
 use tokio::runtime::Runtime;
 
@@ -161,7 +162,7 @@ fn prepare_token(config: &Config, options: &CreateToken, runtime: &Runtime) -> R
 }
 
 /// Imports the keys into the configured token, and prints the next steps.
-pub(crate) async fn finish(config: &Config, restore: Survivor) -> Result<CommandOutput> {
+pub(crate) async fn finish(config: &Config, restore: RecoveryPlan) -> Result<CommandOutput> {
     let result = engine::force_new_cluster(restore, config).await?;
     for warning in &result.warnings {
         eprintln!("warning: {warning}");

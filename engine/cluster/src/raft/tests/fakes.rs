@@ -7,15 +7,15 @@ use futures::future::BoxFuture;
 use keyraft_core::domain::{ContentKey, Envelope, MemberId};
 use keyraft_core::limits::FRAME_MAX_BYTES;
 use keyraft_protocol::{Channel, RaftCall};
+use keyraft_state::log::{LogStore, RaftLog};
 use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote};
 use keyraft_state::store::{Checkpoint, Store};
-use openraft::storage::{IOFlushed, RaftLogStorage};
-use openraft::{LogState, OptionalSend, RaftLogReader};
+use openraft::LogState;
+use openraft::storage::IOFlushed;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 use std::io;
-use std::ops::RangeBounds;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -52,72 +52,69 @@ impl MemoryLog {
         log
     }
 
+    pub(super) fn open(&self) -> RaftLog {
+        RaftLog::new(Arc::new(self.clone()))
+    }
+
     pub(super) fn purged(&self) -> Option<LogId> {
         self.0.lock().purged
     }
 }
 
-impl RaftLogReader<TypeConfig> for MemoryLog {
-    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
-        &mut self,
-        range: RB,
-    ) -> Result<Vec<Entry>, io::Error> {
-        Ok(self.0.lock().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+impl LogStore for MemoryLog {
+    fn entries(&self, indexes: Range<u64>) -> io::Result<Vec<Entry>> {
+        Ok(self.0.lock().entries.range(indexes).map(|(_, entry)| entry.clone()).collect())
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.0.lock().vote)
-    }
-}
-
-impl RaftLogStorage<TypeConfig> for MemoryLog {
-    type LogReader = Self;
-
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
+    fn log_state(&self) -> io::Result<LogState<TypeConfig>> {
         let log = self.0.lock();
         let last = log.entries.last_key_value().map(|(_, entry)| entry.log_id).or(log.purged);
         Ok(LogState { last_purged_log_id: log.purged, last_log_id: last })
     }
 
-    async fn get_log_reader(&mut self) -> Self {
-        self.clone()
+    fn vote(&self) -> io::Result<Option<Vote>> {
+        Ok(self.0.lock().vote)
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.0.lock().vote = Some(*vote);
-        Ok(())
+    fn save_vote(&self, vote: Vote) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            self.0.lock().vote = Some(vote);
+            Ok(())
+        })
     }
 
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+    fn save_committed(&self, committed: Option<LogId>) -> io::Result<()> {
         self.0.lock().committed = committed;
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
+    fn committed(&self) -> io::Result<Option<LogId>> {
         Ok(self.0.lock().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
-    where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        self.0.lock().entries.extend(entries.into_iter().map(|entry| (entry.log_id.index, entry)));
-        callback.io_completed(Ok(()));
-        Ok(())
+    fn append(&self, entries: Vec<Entry>, callback: IOFlushed<TypeConfig>) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            self.0.lock().entries.extend(entries.into_iter().map(|entry| (entry.log_id.index, entry)));
+            callback.io_completed(Ok(()));
+            Ok(())
+        })
     }
 
-    async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        let from = last.map_or(0, |last| last.index + 1);
-        self.0.lock().entries.split_off(&from);
-        Ok(())
+    fn truncate_after(&self, last: Option<LogId>) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let from = last.map_or(0, |last| last.index + 1);
+            self.0.lock().entries.split_off(&from);
+            Ok(())
+        })
     }
 
-    async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        let mut log = self.0.lock();
-        log.purged = Some(upto);
-        log.entries = log.entries.split_off(&(upto.index + 1));
-        Ok(())
+    fn purge(&self, upto: LogId) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let mut log = self.0.lock();
+            log.purged = Some(upto);
+            log.entries = log.entries.split_off(&(upto.index + 1));
+            Ok(())
+        })
     }
 }
 

@@ -48,7 +48,7 @@ impl Group {
         let disk = self.disks.entry(member).or_default().clone();
         let link = Arc::new(Link { from: member, network: self.network.clone() });
         let consensus =
-            Consensus::start(member, disk.log, disk.store, link, self.timings).await.expect("starts");
+            Consensus::start(member, disk.log.open(), disk.store, link, self.timings).await.expect("starts");
         self.network.connect(member, consensus.clone());
         self.members.insert(member, consensus.clone());
         consensus

@@ -3,7 +3,7 @@
 use super::fakes::{FakeNetwork, Link};
 use super::group::{M1, SLOW_TIMINGS};
 use super::samples::{self, content_key, log_id};
-use crate::raft::model_disk::{DiskFault, ModelDisk, ModelLog};
+use crate::raft::model_disk::{DiskFault, ModelDisk};
 use crate::raft::snapshot_store::SnapshotStore;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::{Consensus, ConsensusError};
@@ -11,6 +11,7 @@ use futures::FutureExt;
 use keyraft_core::domain::Envelope;
 use keyraft_core::limits;
 use keyraft_state::State;
+use keyraft_state::log::RaftLog;
 use keyraft_state::raft::{Entry, TypeConfig, Vote};
 use keyraft_state::store::Checkpoint;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -27,8 +28,8 @@ const SYNC: Duration = Duration::from_millis(20);
 
 struct EmptyDisk;
 
-impl StoreBuilder<TypeConfig, ModelLog, StateMachine, ()> for EmptyDisk {
-    async fn build(&self) -> Result<((), ModelLog, StateMachine), openraft::StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, RaftLog, StateMachine, ()> for EmptyDisk {
+    async fn build(&self) -> Result<((), RaftLog, StateMachine), openraft::StorageError<TypeConfig>> {
         let disk = ModelDisk::default();
         let snapshot_store = SnapshotStore::open(disk.store()).expect("a blank store opens");
         Ok(((), disk.log().expect("a blank log opens"), StateMachine::new(Arc::new(snapshot_store))))
@@ -48,13 +49,13 @@ fn entry(term: u64, index: u64) -> Entry {
 type AppendResult = OneshotReceiverOf<TypeConfig, io::Result<()>>;
 
 /// Appends entries. The receiver gets the result once they are durable.
-async fn append(log: &mut ModelLog, entries: Vec<Entry>) -> io::Result<AppendResult> {
+async fn append(log: &mut RaftLog, entries: Vec<Entry>) -> io::Result<AppendResult> {
     let (sender, receiver) = TypeConfig::oneshot();
     log.append(entries, IOFlushed::signal(sender)).await?;
     Ok(receiver)
 }
 
-async fn indexes(log: &mut ModelLog) -> Vec<u64> {
+async fn indexes(log: &mut RaftLog) -> Vec<u64> {
     let entries = log.try_get_log_entries(..).await.expect("reads");
     entries.into_iter().map(|entry| entry.log_id.index).collect()
 }
