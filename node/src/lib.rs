@@ -10,9 +10,7 @@ mod stderr; // `eprint!` and `eprintln!` that escape control characters
 extern crate keyraft_core;
 
 pub mod addresses; // virtual addresses on Linux
-mod ceremony_file; // reads and writes requests and answers
 pub mod cli; // the command line
-mod client_folder; // keeps the list of members of this machine's applications up to date
 pub mod command; // the commands, one in each file
 pub mod config; // the configuration file
 pub mod declared; // `keyraft apply` and `keyraft export`
@@ -20,15 +18,10 @@ pub mod demo; // `keyraft demo`
 pub mod encoding; // hexadecimal, base64, PEM, ECDSA signatures
 pub mod engine; // creates, starts, checks and recovers a member
 pub mod exit; // exit codes and errors
-pub mod http; // the port for monitoring
-pub mod inputs; // reports all problems of the inputs at once
 pub mod kms_plugin; // `keyraft kms-plugin`
 pub mod mechanism; // mechanisms by name
 pub mod member_client; // sends requests and retries them
-pub mod option_warning; // warnings about combinations of options (pure)
 pub mod output; // results as text and JSON
-mod output_file; // the files that --out names
-pub mod pin_key; // secrets that a device seals
 pub mod process; // environment, core files and signals
 mod recovery_key; // the recovery key in a file, in shares or in a token
 pub mod run; // executes the command line
@@ -36,7 +29,13 @@ pub mod secret; // sources of PINs and other secrets
 pub mod serve; // runs a member
 pub mod setup; // `keyraft setup`
 pub mod status; // the views of the status: text and dashboard
-mod text_file; // creates and replaces files atomically
 mod token_check; // `keyraft token check`
+
+/// The files that commands read and write.
+mod files {
+    pub(crate) mod ceremony_file; // requests and answers
+    pub(crate) mod output_file; // the files that --out names
+    pub(crate) mod text_file; // creates and replaces files atomically
+}
 
 pub use keyraft_core::time_format;

@@ -5,7 +5,7 @@ mod own_key; // `operator add --csr`
 
 use super::credentials::NewCredentials;
 use super::prelude::*;
-use crate::text_file::{Access, replace_file};
+use crate::files::text_file::{Access, replace_file};
 use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
 use keyraft_core::domain::{
     Certification, Fingerprint, ManagementChange, OperatorRole, OperatorScope, listed,

@@ -3,9 +3,9 @@
 use super::ceremony::fingerprints::FingerprintPrefix;
 use super::ceremony::request::{RequestOptions, plan_ceremony, write_request};
 use super::prelude::*;
+use crate::files::text_file::check_creatable;
 use crate::recovery_key::files::{self, KeyFiles};
 use crate::recovery_key::read_public_as;
-use crate::text_file::check_creatable;
 use keyraft_core::domain::{CeremonyPurpose, Fingerprint, Replication};
 use keyraft_protocol::{BackupKeys, SetRecoveryKeys};
 

@@ -3,7 +3,7 @@
 use super::report::write_out_with;
 use crate::encoding::Encoding;
 use crate::exit::{CommandError, Result};
-use crate::output_file::{self, Pieces, Secrecy};
+use crate::files::output_file::{self, Pieces, Secrecy};
 use keyraft_core::{bounded_read, limits};
 use std::fmt;
 use std::fs::File;

@@ -2,8 +2,8 @@
 
 use super::{Config, TOKEN_LABEL_MAX_BYTES};
 use crate::addresses::LinuxHost;
+use crate::config::inputs::Inputs;
 use crate::exit::{CommandError, Exit, Result};
-use crate::inputs::Inputs;
 use crate::secret::SecretPurpose;
 use keyraft_custody::admission::Domain;
 use keyraft_engine::member::MemberConfig;

@@ -15,6 +15,7 @@
 
 mod file; // the file as it is written
 mod formation; // the peers
+pub mod inputs; // reports all problems of the inputs at once
 mod member; // the engine's settings, with the secrets
 mod schema; // the example, the reference, and errors about single keys
 pub(crate) mod secret_files; // the secrets beside the file
@@ -26,8 +27,8 @@ pub use formation::FormationSection;
 pub use schema::{example, reference};
 
 use crate::exit::{CommandError, Exit, Result};
-use crate::pin_key::PinKey;
 use crate::secret::SecretSource;
+use crate::secret::pin_key::PinKey;
 use file::{DomainFile, File, LogFile, MemberFile, TimingsFile, TokenFile};
 use keyraft_client::toml_file::{self, Lines, TomlError};
 use keyraft_core::domain::{HostPort, Residency};

@@ -4,9 +4,9 @@
 use super::arguments::{Demo, Settings};
 use super::group::{CHECK_INTERVAL, Group, Member, STEP_LIMIT};
 use crate::command::prelude::*;
+use crate::files::text_file::{Access, replace_file};
 use crate::process::{children, is_alive};
 use crate::secret::shell_quote;
-use crate::text_file::{Access, replace_file};
 use keyraft_core::bounded_read;
 use keyraft_core::limits::SYSTEM_FILE_MAX_BYTES;
 use rustix::process::{Pid, Signal, kill_process};

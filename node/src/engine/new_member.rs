@@ -3,8 +3,8 @@
 use super::errors::{data_dir_error, start_error, storage_error};
 use super::{CreatedMember, new_token_pin};
 use crate::config::Config;
+use crate::config::inputs::Inputs;
 use crate::exit::{CommandError, Exit, Result};
-use crate::inputs::Inputs;
 use keyraft::operations::ensure::{self, Ensured, NewToken, Origin, SetupError};
 use keyraft_custody::admission::Invitation;
 use keyraft_engine::member::{MemberConfig, StartError, data_dir, setup_attempt};

@@ -6,7 +6,7 @@ use super::open_member_storage;
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::output::CommandOutput;
-use crate::pin_key::MemberSecrets;
+use crate::secret::pin_key::MemberSecrets;
 use crate::secret::{SecretPurpose, SecretSource, fill_random, read_device_pin};
 use keyraft_core::bounded_read;
 use keyraft_core::limits::STORED_FILE_MAX_BYTES;

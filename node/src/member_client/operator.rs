@@ -2,8 +2,8 @@
 
 use crate::encoding::{authority_pem, to_pem};
 use crate::exit::{CommandError, Exit, Result};
+use crate::files::text_file::{Access, replace_file};
 use crate::member_client::{MemberClient, on_thread, request};
-use crate::text_file::{Access, replace_file};
 use keyraft_client::failover::{ClientOptions, GroupClient};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, MEMBERS, OperatorFolder, StoredMembers};
 use keyraft_client::trust::KnownMembers;

@@ -1,16 +1,17 @@
 //! Runs a member: checks it, starts it, notifies systemd, and stops it after a signal or an error.
 
+pub(crate) mod client_folder; // keeps the list of members of this machine's applications up to date
 pub mod event_recorder; // keeps log events for the dashboard
 pub(crate) mod exit_pipe; // tells the supervisor which exit code the member has chosen
+pub mod http; // the port for monitoring
 pub(crate) mod restart_note; // tells commands why the member is restarted
 pub mod supervisor; // restarts a crashed member
 
-use crate::client_folder;
+use self::http::MonitoringPort;
 use crate::command::report::problem_count;
 use crate::config::{Config, LogSection};
 use crate::engine::{self, FatalError, RunningMember};
 use crate::exit::{CommandError, Exit, Result};
-use crate::http::MonitoringPort;
 use crate::process;
 use keyraft_core::events::Event;
 use keyraft_engine::member::{Examination, TokenProbe};

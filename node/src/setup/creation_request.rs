@@ -4,7 +4,7 @@
 use super::arguments::Setup;
 use super::files::{Installation, absolute, file_error, has_member};
 use crate::command::prelude::*;
-use crate::text_file::{Access, replace_file};
+use crate::files::text_file::{Access, replace_file};
 
 const FILE: &str = "setup-create-group";
 

@@ -4,15 +4,15 @@
 use super::arguments::Setup;
 use super::plan::{Group, Mode, Plan, random_pin};
 use crate::cli::global::DEFAULT_CONFIG;
-use crate::client_folder;
 use crate::config::Config;
 use crate::config::secret_files::recovery_key_beside;
 pub(super) use crate::config::secret_files::{SO_PIN, USER_PIN};
 use crate::encoding::authority_pem_with;
 use crate::exit::{CommandError, Exit, Result};
+use crate::files::text_file::{Access, replace_file};
 use crate::process::passwd;
 use crate::recovery_key;
-use crate::text_file::{Access, replace_file};
+use crate::serve::client_folder;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::bounded_read;
 use keyraft_core::domain::Fingerprint;

@@ -9,15 +9,15 @@
 use super::arguments::Setup;
 use super::files::{self, Installation};
 use super::plan::Group;
-use crate::client_folder::committed_topology;
 use crate::command::approval::sign_with_recovery_key;
 use crate::command::backup::file::{describe_backup, verify_with};
 use crate::command::client::add::certify_client;
 use crate::command::operator::replace_operator;
 use crate::command::prelude::*;
+use crate::files::text_file::Access;
 use crate::recovery_key::PrivateKeySource;
 use crate::secret::shell_quote;
-use crate::text_file::Access;
+use crate::serve::client_folder::committed_topology;
 use keyraft::operations::clients::is_kmip_client;
 use keyraft_client::operator_folder::KEY;
 use keyraft_core::domain::{ApplicationName, ApprovalId, Certification, GuardedAction, Principal};

@@ -4,8 +4,8 @@ use super::file::{BackupRestore, SummaryFields, describe_backup, verify_backup};
 use crate::command::install::join::bring_up;
 use crate::command::install::new_token::{new_token_so_pin, secrets_not_read};
 use crate::command::prelude::*;
+use crate::config::inputs::Inputs;
 use crate::engine::{self, NewMember, Origin};
-use crate::inputs::Inputs;
 use keyraft_core::domain::{ClusterEpoch, list_recovery_keys};
 use keyraft_engine::member::RestoreReport;
 

@@ -2,13 +2,13 @@
 
 use super::fingerprints::{self, NamedKey};
 use super::request::Written;
-use crate::ceremony_file;
 use crate::command::backup::file::temporary_token;
 use crate::command::key::copy::describe_copy;
 use crate::command::prelude::*;
+use crate::files::ceremony_file;
+use crate::files::text_file::check_creatable;
 use crate::recovery_key::PrivateKeySource;
 use crate::secret::shell_quote;
-use crate::text_file::check_creatable;
 use keyraft_core::domain::Fingerprint;
 use keyraft_custody::ceremony_file::{AnswerFile, FileKind, RequestFile, decode};
 use keyraft_custody::shares::Share;

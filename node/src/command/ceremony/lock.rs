@@ -2,8 +2,8 @@
 
 use super::request::{RequestOptions, begin_ceremony, plan_ceremony};
 use crate::command::prelude::*;
+use crate::files::text_file::check_creatable;
 use crate::recovery_key::files::check_absent;
-use crate::text_file::check_creatable;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, CeremonyPurpose, ObjectClass};
 use std::collections::BTreeSet;
 

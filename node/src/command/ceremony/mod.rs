@@ -13,8 +13,9 @@ pub use answer::answer_ceremony;
 
 use super::key::copy::apply_copy;
 use super::prelude::*;
+use crate::files::ceremony_file;
 use crate::output::{LockView, RunningCeremony, ceremony_line};
-use crate::{ceremony_file, process};
+use crate::process;
 use answer::{AnswerOptions, show_file};
 use keyraft_core::domain::{CeremonyId, CeremonyPurpose};
 use keyraft_custody::ceremony_file::AnswerFile;

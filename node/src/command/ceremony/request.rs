@@ -1,10 +1,10 @@
 //! Begins a ceremony, and writes its request.
 
-use crate::ceremony_file;
 use crate::command::member_lookup::find_member;
 use crate::command::prelude::*;
+use crate::files::ceremony_file;
+use crate::files::text_file::check_creatable;
 use crate::secret::shell_quote;
-use crate::text_file::check_creatable;
 use keyraft_core::domain::CeremonyPurpose;
 use keyraft_custody::ceremony_file::RequestFile;
 use keyraft_protocol::{BeginCeremony, CeremonyRequest};

@@ -16,8 +16,8 @@ mod quota; // `client quota`
 
 use super::prelude::*;
 use crate::cli::names;
-use crate::client_folder::committed_topology;
 use crate::encoding::authority_pem_with;
+use crate::serve::client_folder::committed_topology;
 use add::{ClientAdd, add_or_replace};
 use enrollment::{CertificateOptions, Folder, certificates_pem};
 use grants::{list_all, set_role, show_one};

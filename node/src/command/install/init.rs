@@ -3,8 +3,8 @@
 use super::join::bring_up;
 use super::new_token::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
 use crate::command::prelude::*;
+use crate::config::inputs::Inputs;
 use crate::engine::{self, CreatedMember, Ensured, InitGroup, NewMember, Origin};
-use crate::inputs::Inputs;
 use crate::recovery_key::{self, KeyInToken};
 use crate::secret::{self, SecretPurpose, SecretSource};
 use keyraft_core::domain::Replication;

@@ -3,8 +3,8 @@
 use super::new_token::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
 use super::serve::SHUTDOWN_TIMEOUT;
 use crate::command::prelude::*;
+use crate::config::inputs::Inputs;
 use crate::engine::{self, Ensured, NewMember, Origin};
-use crate::inputs::Inputs;
 
 /// Join the group of an invitation
 #[derive(Debug, Args)]

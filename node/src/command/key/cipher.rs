@@ -6,7 +6,7 @@ use crate::command::member_lookup::find_optional_member;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
-use crate::output_file::Secrecy;
+use crate::files::output_file::Secrecy;
 use crate::secret::fill_random;
 use cryptoki_sys::CKM_AES_CBC;
 use keyraft_client::objects::{NamedMechanism, Purpose};

@@ -2,13 +2,13 @@
 
 use super::lookup::KeyLookup;
 use super::selection::ids_of;
-use crate::ceremony_file;
 use crate::command::ceremony::request::Written;
 use crate::command::prelude::*;
+use crate::files::ceremony_file;
+use crate::files::text_file::check_creatable;
 use crate::member_client::operator::connect_as_operator;
 use crate::output::receiver_name;
 use crate::secret::shell_quote;
-use crate::text_file::check_creatable;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, ObjectClass};
 use keyraft_custody::ceremony_file::RequestFile;
 use keyraft_protocol::{CopyAnswer, CopySummary};

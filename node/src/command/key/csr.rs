@@ -8,7 +8,7 @@ use super::signature::{Format, SignatureMethod, signature};
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::to_pem;
-use crate::output_file::Secrecy;
+use crate::files::output_file::Secrecy;
 use const_oid::db::rfc5912;
 use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::{AttributeType, Curve, KeyAlgorithm};

@@ -5,7 +5,7 @@ use crate::command::member_lookup::find_optional_member;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
-use crate::output_file::Secrecy;
+use crate::files::output_file::Secrecy;
 use keyraft_client::objects::SharedSecret;
 
 /// The key and the secret of `key encapsulate` and `key decapsulate`.

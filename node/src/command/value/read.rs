@@ -4,7 +4,7 @@ use super::not_found;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
-use crate::output_file::Secrecy;
+use crate::files::output_file::Secrecy;
 use keyraft::operations;
 use keyraft_core::escape;
 use keyraft_core::names::quoted;

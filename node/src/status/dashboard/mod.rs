@@ -10,7 +10,8 @@ pub(super) mod view; // what the page shows (pure)
 
 use crate::command::prelude::*;
 use crate::member_client::MemberClient;
-use crate::{http, process};
+use crate::process;
+use crate::serve::http;
 use access::Access;
 use server::Server;
 use snapshot::Snapshot;

@@ -5,6 +5,7 @@ mod dependencies; // what depends on some of the members, and vacant places
 mod key_lists; // objects
 mod lock; // ceremonies and locked groups
 mod member_state; // roles and recovery of members
+pub mod option_warning; // warnings about combinations of options
 mod options; // the options of the group
 mod smk; // the generations of the SMK
 mod table; // the layout of tables

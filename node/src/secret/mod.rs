@@ -1,15 +1,16 @@
 //! The sources of secrets: a file, an environment variable, a systemd credential or a device. Never the command
 //! line, which all users of the machine can read.
 
+pub mod pin_key; // secrets that a device seals
 mod purpose; // what a secret is for
 
 use crate::exit::{CommandError, Exit};
-use crate::pin_key::PinKey;
 use keyraft_core::bounded_read;
 use keyraft_core::limits::SECRET_FILE_MAX_BYTES;
 use keyraft_core::text;
 use keyraft_custody::admission::JoinSecret;
 use keyraft_token::Pin;
+use pin_key::PinKey;
 pub use purpose::SecretPurpose;
 use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex};
 use std::ffi::OsString;

@@ -1,8 +1,8 @@
 //! Reads and writes the files of ceremonies.
 
 use crate::exit::{CommandError, Result};
+use crate::files::text_file::create_file;
 use crate::secret::read_limited;
-use crate::text_file::create_file;
 use keyraft_custody::ceremony_file::{FILE_MAX_BYTES, FileContent, decode, encode};
 use std::path::Path;
 use zeroize::Zeroizing;
