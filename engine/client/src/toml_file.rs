@@ -1,5 +1,5 @@
 //! Reads the TOML files that people write: a member's configuration, client.toml, and the file of `keyraft apply`.
-//! No error quotes a line, into which someone may have pasted a PIN or a private key.
+//! No error quotes a line or a value, into which someone may have pasted a PIN or a private key.
 
 use keyraft_core::bounded_read;
 use serde::de::DeserializeOwned;
@@ -85,8 +85,18 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> {
                     .into()
             }),
         };
-        TomlError { line: line_at(text, offset), why: error.message().into(), hint }
+        TomlError { line: line_at(text, offset), why: without_value(error.message()), hint }
     })
+}
+
+/// serde repeats a value that it refuses, which may be a PIN or a key in place of the name of its file.
+fn without_value(why: &str) -> String {
+    let quotes_value =
+        ["invalid type", "invalid value", "unknown variant"].iter().any(|start| why.starts_with(start));
+    match why.rsplit_once(", expected ") {
+        Some((_, expected)) if quotes_value => format!("invalid value, expected {expected}"),
+        _ => why.into(),
+    }
 }
 
 /// The lines of the values in a text.
@@ -141,6 +151,15 @@ mod tests {
             utf16(marked, u16::to_be_bytes),
         ] {
             assert_eq!(table(bytes).expect("is read")["name"].as_str(), Some("Müller"));
+        }
+    }
+
+    #[test]
+    fn refused_value_is_not_repeated() {
+        for value in ["73915528", "'73915528'", "'a, expected 73915528'"] {
+            let text = format!("\nflag = {value}");
+            let error = parse::<std::collections::BTreeMap<String, bool>>(&text).expect_err(value);
+            assert_eq!(error.to_string(), "line 2: invalid value, expected a boolean");
         }
     }
 

@@ -184,7 +184,7 @@ impl Source {
     pub fn parse(&self) -> Result<Declared> {
         toml_file::parse(&self.text).map_err(|TomlError { line, why, hint }| {
             let help = hint.unwrap_or_else(|| "'keyraft export' prints a valid file".into());
-            self.at_line(line, CommandError::new(Exit::Usage, without_value(why), help))
+            self.at_line(line, CommandError::new(Exit::Usage, why, help))
         })
     }
 
@@ -199,15 +199,5 @@ impl Source {
             message: printable(&format!("{}, line {line}: {}", self.name, error.message)),
             ..error
         }
-    }
-}
-
-/// serde repeats a value that it refuses, which may be a PIN in place of the name of its file.
-fn without_value(why: String) -> String {
-    let quotes_value =
-        ["invalid type", "invalid value", "unknown variant"].iter().any(|start| why.starts_with(start));
-    match why.rsplit_once(", expected ") {
-        Some((_, expected)) if quotes_value => format!("invalid value, expected {expected}"),
-        _ => why,
     }
 }
