@@ -74,9 +74,11 @@ impl Problem {
             Problem::TooLarge(_) | Problem::TooMany(_) => "check that it is the right file, or split it",
             Problem::Empty | Problem::Unrecognized | Problem::NothingToImport(_) => {
                 "use a key or certificate in PEM or DER, PKCS#12, PKCS#7, an OpenSSH key, a JWK, or a key file of \
-                 BIND. Decode it first if the whole file is in hexadecimal or base64"
+                 BIND. Decode a whole file in hexadecimal or base64 first, as 'keyraft key import' does with --encoding"
             }
-            Problem::Base64 => "copy it with its lines BEGIN and END, or decode it with 'base64 -d'",
+            Problem::Base64 => {
+                "copy it with its lines BEGIN and END, or decode it, with 'base64 -d' or 'keyraft key import --encoding base64'"
+            }
             Problem::Encoding(_) => {
                 "convert each part on its own, for example with 'iconv -f UTF-16LE -t UTF-8'"
             }

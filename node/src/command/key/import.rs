@@ -446,6 +446,16 @@ mod tests {
     }
 
     #[test]
+    fn refusal_of_an_encoded_file_names_the_option_that_reads_it() {
+        let key = rcgen::KeyPair::generate().expect("a key").serialize_der();
+        for (name, text) in [("hex", hex(&key)), ("base64", data_encoding::BASE64.encode(&key))] {
+            let problem = import("ec:p256", text.as_bytes()).expect_err(name);
+            assert!(problem.help.contains("--encoding"), "{problem}");
+            assert!(import(&format!("ec:p256 --encoding {name}"), text.as_bytes()).is_ok(), "{name}");
+        }
+    }
+
+    #[test]
     fn encoded_text_is_a_key_only_with_an_encoding() {
         for text in [
             "00ff10ab\n",
