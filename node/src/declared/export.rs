@@ -2,7 +2,7 @@
 
 use super::file::*;
 use super::plan::{short_name, usages};
-use super::present::{Partition, Present, has_flag, ring_of};
+use super::present::{Partition, Present, ring_of};
 use crate::command::key::selection::label_of;
 use crate::command::partition::format_keep_deleted;
 use crate::command::prelude::*;
@@ -159,14 +159,14 @@ fn key(row: &ObjectRow) -> Option<(String, KeyTable)> {
     let label = values::label(str::from_utf8(label_of(row)).ok()?).ok()?;
     let algorithm = row.algorithm.filter(|it| it.to_string().parse::<KeyAlgorithm>().ok() == Some(*it))?;
     let is_usual =
-        usages(algorithm).all(|(_, it)| has_flag(row, it) == has_usage(row.class, algorithm.key_type(), it));
-    let permitted = usages(algorithm).filter(|(_, usage)| has_flag(row, *usage));
+        usages(algorithm).all(|(_, it)| row.is(it, true) == has_usage(row.class, algorithm.key_type(), it));
+    let permitted = usages(algorithm).filter(|(_, usage)| row.is(*usage, true));
     let only =
         Vec::from_iter(permitted.filter_map(|(usage, _)| Some(usage.to_possible_value()?.get_name().into())));
     if !is_plain(&label) || label.starts_with(ID_PREFIX) || only.is_empty() {
         return None;
     }
-    let unless = |default, flag| Some(has_flag(row, flag)).filter(|value| *value != default);
+    let unless = |default, flag| Some(row.is(flag, true)).filter(|value| *value != default);
     let table = KeyTable {
         r#type: Some(algorithm.to_string()),
         id: row.bytes(A::ID).filter(|id| id.len() <= limits::TEXT_MAX_BYTES).map(hex),

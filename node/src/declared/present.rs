@@ -197,7 +197,7 @@ impl Contents {
         let rings = table.key_rings.keys().map(|name| (A::ID, format!("{ID_PREFIX}{name}").into_bytes()));
         // Ids come first, or a key that another run creates in between would seem to have taken its own id.
         for (attribute, value) in ids.chain(rings).chain(labels) {
-            let (rows, _) = objects.list(&[(attribute, V::Bytes(value.clone()))].into(), usize::MAX).await?;
+            let rows = objects.list_with(attribute, &value).await?;
             self.named.insert((attribute, value), rows);
         }
         if self.named.values().any(|rows| !rows.iter().any(|row| row.class.is_resident())) {
@@ -223,10 +223,6 @@ impl Contents {
         let ids = self.keys.iter().filter(|key| ring_of(key).is_none()).map(|key| key.object).collect();
         self.read_fingerprints(objects, ids).await
     }
-}
-
-pub(super) fn has_flag(row: &ObjectRow, attribute: A) -> bool {
-    row.attributes.get(&attribute) == Some(&V::Bool(true))
 }
 
 /// The ring of which a key is a version.

@@ -35,8 +35,8 @@ use crate::session::{CallResult, Reply, Session, SharedMemory};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::input_lengths::{can_stream, data_max_bytes};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, Attributes, CKM_KEYRAFT_AES_GCM, ClientId, GroupId, LogIndex, Mechanism,
-    MemberId, ObjectClass, ObjectId, PartitionId, Role, UseKind,
+    AttributeRecord, AttributeType, AttributeValue, Attributes, CKM_KEYRAFT_AES_GCM, ClientId, GroupId,
+    LogIndex, Mechanism, MemberId, ObjectClass, ObjectId, PartitionId, Role, UseKind,
 };
 use keyraft_core::limits;
 use keyraft_protocol::{
@@ -277,6 +277,19 @@ impl<R: SendRequest> ObjectClient<R> {
             }
             after = found.last().copied();
         }
+    }
+
+    /// All objects in which an attribute, such as CKA_LABEL, has these bytes.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::find`].
+    pub async fn list_with(
+        &self,
+        attribute: AttributeType,
+        value: &[u8],
+    ) -> Result<Vec<ObjectRow>, ApiError> {
+        let template = [(attribute, AttributeValue::Bytes(value.into()))].into();
+        Ok(self.list(&template, usize::MAX).await?.0)
     }
 
     /// The attributes of these objects, which are in ascending order. Deleted ones are left out.

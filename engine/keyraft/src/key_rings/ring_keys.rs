@@ -32,7 +32,7 @@ pub(super) struct Version {
 impl Version {
     /// False once a later version was deleted.
     pub fn encrypts(&self) -> bool {
-        self.row.attributes.get(&A::ENCRYPT) == Some(&AttributeValue::Bool(true))
+        self.row.is(A::ENCRYPT, true)
     }
 }
 

@@ -146,6 +146,5 @@ impl Group {
 }
 
 async fn with_label(call: &Call, label: &str) -> Result<Vec<ObjectRow>, Error> {
-    let template = [(AttributeType::LABEL, AttributeValue::Bytes(label.into()))].into();
-    Ok(call.objects().await?.list(&template, usize::MAX).await?.0)
+    Ok(call.objects().await?.list_with(AttributeType::LABEL, label.as_bytes()).await?)
 }

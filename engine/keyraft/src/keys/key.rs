@@ -2,9 +2,7 @@
 
 use crate::Error;
 use crate::calls::{Call, Handle, PartitionClient};
-use keyraft_client::domain::{
-    AttributeType, AttributeValue, KeyAlgorithm, Mechanism as TokenMechanism, ObjectId, UseKind,
-};
+use keyraft_client::domain::{AttributeType, KeyAlgorithm, Mechanism as TokenMechanism, ObjectId, UseKind};
 use keyraft_client::objects::{NamedMechanism, Purpose, pair};
 use keyraft_client::protocol::{SecretBytes, unextractable};
 use keyraft_macros::interface;
@@ -95,9 +93,8 @@ impl Key {
 
     /// Asks the group, because the search that found this key may have left out other keys with its value.
     async fn own_public_key(&self, call: &Call) -> Result<Option<ObjectId>, Error> {
-        let Some(spki) = self.data.spki.clone() else { return Ok(None) };
-        let template = [(AttributeType::PUBLIC_KEY_INFO, AttributeValue::Bytes(spki))].into();
-        let (rows, _) = call.objects().await?.list(&template, usize::MAX).await?;
+        let Some(spki) = &self.data.spki else { return Ok(None) };
+        let rows = call.objects().await?.list_with(AttributeType::PUBLIC_KEY_INFO, spki).await?;
         let private = rows.iter().find(|row| row.object == self.data.object);
         Ok(private.and_then(|private| pair::own_public_key(private, &rows)).map(|public| public.object))
     }

@@ -172,7 +172,7 @@ impl KeySpec {
         expected.extend(self.attributes.clone());
         let difference = |(attribute, value): (A, AttributeValue)| match value {
             AttributeValue::Bool(wanted) => {
-                let found = key.attributes.get(&attribute) == Some(&AttributeValue::Bool(true));
+                let found = key.is(attribute, true);
                 (found != wanted).then(|| format!("its {attribute} is {found}"))
             }
             value => (key.attributes.get(&attribute) != Some(&value))

@@ -97,4 +97,9 @@ impl ObjectRow {
             _ => None,
         }
     }
+
+    /// True if it has this flag with this value. A missing flag has neither.
+    pub fn is(&self, flag: AttributeType, value: bool) -> bool {
+        self.attributes.get(&flag) == Some(&AttributeValue::Bool(value))
+    }
 }

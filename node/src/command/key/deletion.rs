@@ -6,7 +6,7 @@ use crate::cli::confirmation::should_ask;
 use crate::command::prelude::*;
 use crate::output::{describe_object, describe_objects};
 use futures::future::join_all;
-use keyraft_core::domain::{AttributeType, AttributeValue, ObjectClass, PartitionChange, RingVersion};
+use keyraft_core::domain::{AttributeType, ObjectClass, PartitionChange, RingVersion};
 use keyraft_policy::names::value_name;
 use keyraft_protocol::DeletedObject;
 
@@ -231,7 +231,7 @@ fn why_force_is_needed(row: &ObjectRow, protected: &[ObjectId]) -> Option<String
     if protected.contains(&row.object) {
         return Some(format!("{} is protected", describe_object(row)));
     }
-    (row.attributes.get(&AttributeType::DESTROYABLE) == Some(&AttributeValue::Bool(false)))
+    row.is(AttributeType::DESTROYABLE, false)
         .then(|| format!("{} has CKA_DESTROYABLE = false", describe_object(row)))
 }
 

@@ -76,7 +76,7 @@ pub(crate) async fn with_label(objects: &Objects<'_>, label: &[u8]) -> Result<Ve
     if label.is_empty() {
         return Ok(Vec::new());
     }
-    Ok(objects.list(&[(A::LABEL, V::Bytes(label.into()))].into(), usize::MAX).await?.0)
+    objects.list_with(A::LABEL, label).await
 }
 
 /// What the group shows of the contents of some candidates. One request reads the fingerprints of many.
@@ -138,7 +138,7 @@ async fn computes_the_same(
     let Some(named) = NamedMechanism::default_for(algorithm, Purpose::Sign) else { return Ok(None) };
     let mechanism = named.mechanism(&[], &[]);
     let Some(expected) = check_values::mac(mechanism.number, value, MESSAGE) else { return Ok(None) };
-    let signs = row.attributes.get(&A::SIGN) == Some(&V::Bool(true));
+    let signs = row.is(A::SIGN, true);
     let kind = if signs { UseKind::Sign } else { UseKind::Verify(expected.clone()) };
     let data = SecretBytes(MESSAGE.to_vec().into());
     match objects.use_key(row.object, kind, mechanism, data).await {

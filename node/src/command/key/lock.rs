@@ -176,17 +176,16 @@ async fn find_keys(objects: &Objects<'_>, options: &KeysToLock) -> Result<Vec<Ob
 
 /// Why an unlocked key is left alone. `--all` spares those whose application evidently needs what they would lose.
 fn obstacle(row: &ObjectRow, reason: Unlocked, is_protected: bool, is_all: bool) -> Option<String> {
-    let is = |attribute: A, value| row.attributes.get(&attribute) == Some(&V::Bool(value));
-    let has_other_use = [A::SIGN, A::DECRYPT, A::UNWRAP].into_iter().any(|usage| is(usage, true));
+    let has_other_use = [A::SIGN, A::DECRYPT, A::UNWRAP].into_iter().any(|usage| row.is(usage, true));
     let reason =
         if row.algorithm.is_some_and(KeyAlgorithm::equals_a_digest) { Unlocked::Digestible } else { reason };
     if reason.is_permanent() {
         Some(format!("{reason}, so replace it by a new key"))
-    } else if is(A::MODIFIABLE, false) {
+    } else if row.is(A::MODIFIABLE, false) {
         Some("it is not modifiable, so replace it by a new key".into())
     } else if is_protected {
         Some("it is protected, so run 'keyraft key unprotect' first".into())
-    } else if is_all && (is(A::EXTRACTABLE, true) || !has_other_use) {
+    } else if is_all && (row.is(A::EXTRACTABLE, true) || !has_other_use) {
         Some(format!("{reason}, which seems intended. Name it to lock it anyway"))
     } else {
         None

@@ -188,8 +188,7 @@ impl<'a> KeyLookup<'a, '_> {
                 .filter(|row| label_of(row) == label)
                 .collect());
         }
-        let template = [(AttributeType::LABEL, AttributeValue::Bytes(label.to_vec()))].into();
-        Ok(self.objects.list(&template, usize::MAX).await?.0)
+        Ok(self.objects.list_with(AttributeType::LABEL, label).await?)
     }
 
     async fn not_found(&self, name: &str) -> CommandError {

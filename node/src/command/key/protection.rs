@@ -3,7 +3,7 @@
 use super::lookup::KeyLookup;
 use super::selection::ids_of;
 use crate::command::prelude::*;
-use keyraft_core::domain::{AttributeType, AttributeValue, PartitionChange, RING_ID_PREFIX, RingVersion};
+use keyraft_core::domain::{AttributeType, PartitionChange, RING_ID_PREFIX, RingVersion};
 
 /// Refuse all changes and deletions of a key, and other keys with its label or id
 #[derive(Debug, Args)]
@@ -42,8 +42,7 @@ async fn versions_of_ring(objects: &Objects<'_>, id: &str) -> Result<Vec<ObjectR
     if !id.starts_with(RING_ID_PREFIX) {
         return Ok(Vec::new());
     }
-    let template = [(AttributeType::ID, AttributeValue::Bytes(id.into()))].into();
-    let (mut rows, _) = objects.list(&template, usize::MAX).await?;
+    let mut rows = objects.list_with(AttributeType::ID, id.as_bytes()).await?;
     rows.retain(|row| RingVersion::of(row.algorithm, &row.attributes).is_some());
     Ok(rows)
 }

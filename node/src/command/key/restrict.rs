@@ -4,7 +4,7 @@ use super::lookup::{KeyLookup, KeyRole};
 use crate::command::prelude::*;
 use crate::output::describe_object;
 use keyraft::operations::finality;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, LogIndex};
+use keyraft_core::domain::{AttributeType as A, LogIndex};
 use keyraft_protocol::unextractable;
 
 /// Make a key sensitive and not extractable for good, so that no application can read or wrap it. The key may be
@@ -26,7 +26,7 @@ impl Action for KeyRestrict {
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
         let objects = client.objects()?;
         let row = KeyLookup::new(&objects).find(&self.key, KeyRole::Private).await?;
-        let changed = is(&row, A::EXTRACTABLE, true) || is(&row, A::SENSITIVE, false);
+        let changed = row.is(A::EXTRACTABLE, true) || row.is(A::SENSITIVE, false);
         if !changed {
             // An earlier run may have made the change while a member was away.
             finality::confirm(&client, LogIndex(0)).await?;
@@ -41,13 +41,9 @@ impl Action for KeyRestrict {
     }
 }
 
-fn is(row: &ObjectRow, flag: A, value: bool) -> bool {
-    row.attributes.get(&flag) == Some(&V::Bool(value))
-}
-
 /// Why members would refuse the change. Nobody should be asked to approve it.
 fn obstacle(row: &ObjectRow) -> Option<&'static str> {
-    if is(row, A::MODIFIABLE, false) {
+    if row.is(A::MODIFIABLE, false) {
         Some("it is not modifiable")
     } else {
         row.bytes(A::OWNER).map(|_| "only the KMIP client that owns it can restrict it")
@@ -56,7 +52,7 @@ fn obstacle(row: &ObjectRow) -> Option<&'static str> {
 
 /// For keys that are added with `--protect`, which could be taken for a protection of their values.
 pub(super) fn extractable_warnings(rows: &[ObjectRow]) -> impl Iterator<Item = String> {
-    rows.iter().filter(|row| is(row, A::EXTRACTABLE, true)).map(|row| {
+    rows.iter().filter(|row| row.is(A::EXTRACTABLE, true)).map(|row| {
         let help = obstacle(row).map_or_else(
             || format!("'keyraft key restrict id:{}' in its partition ends that", row.object),
             |why| format!("{why}, so replace it by a new key"),

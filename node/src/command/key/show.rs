@@ -98,8 +98,7 @@ fn show_object(row: &ObjectRow, is_protected: bool) -> CommandOutput {
     let is_post_quantum = row.algorithm.is_some_and(KeyAlgorithm::is_post_quantum);
     let is_public_key = |name: &str| name == "CKA_PUBLIC_KEY_INFO" || (name == "CKA_VALUE" && !is_key);
     // The JSON has it, because programs may read it there.
-    let is_value = row.class == ObjectClass::Data
-        && row.attributes.get(&AttributeType::PRIVATE) == Some(&AttributeValue::Bool(true));
+    let is_value = row.class == ObjectClass::Data && row.is(AttributeType::PRIVATE, true);
     let shown = attributes.iter().map(|(name, v)| {
         let text = match v.as_str() {
             Some(_) if is_post_quantum && is_public_key(name) => "<use --pem or --json>".to_string(),
@@ -112,8 +111,7 @@ fn show_object(row: &ObjectRow, is_protected: bool) -> CommandOutput {
     });
     let protection = is_protected.then(|| ["protected".into(), "yes".into()]);
     // PKCS#11 has no attribute that tells these two apart.
-    let is_imported =
-        is_key && row.attributes.get(&AttributeType::LOCAL) == Some(&AttributeValue::Bool(false));
+    let is_imported = is_key && row.is(AttributeType::LOCAL, false);
     let origin = is_imported.then(|| ["origin".into(), "imported or derived".into()]);
     let text = name_value_table(first_rows.into_iter().chain(origin).chain(protection).chain(shown));
     CommandOutput::new(text, output::KeyFields::new(row, is_protected, None)).with(Readable { attributes })

@@ -62,10 +62,7 @@ impl Trust {
             let what = format!("'{}' has no CKA_TRUSTED", printable(&self.key));
             return Err(CommandError::usage(what, "name a certificate, a public key or a secret key"));
         }
-        if let Some(row) = rows
-            .iter()
-            .find(|row| row.attributes.get(&AttributeType::PRIVATE) == Some(&AttributeValue::Bool(true)))
-        {
+        if let Some(row) = rows.iter().find(|row| row.is(AttributeType::PRIVATE, true)) {
             let what = format!(
                 "{} has CKA_PRIVATE, so the security officer cannot see it",
                 output::describe_object(row)

@@ -8,7 +8,7 @@ use crate::command::key::selection::public_key_of;
 use crate::command::key_ring::RingName;
 use crate::command::prelude::*;
 use crate::declared::file::{Fault, KeyPath, KeyTable, PartitionTable, RingTable};
-use crate::declared::present::{Contents, has_flag, ring_of};
+use crate::declared::present::{Contents, ring_of};
 use crate::output::describe_object;
 use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft_client::objects::NewObject;
@@ -332,9 +332,9 @@ fn difference(
     algorithm: KeyAlgorithm,
     traits: &KeyTraits,
 ) -> Option<&'static str> {
-    let differs = |wanted: Option<bool>, flag| wanted.is_some_and(|wanted| wanted != has_flag(key, flag));
+    let differs = |wanted: Option<bool>, flag| wanted.is_some_and(|wanted| wanted != key.is(flag, true));
     let has_other_usage = attributes(traits, key.class).into_iter().any(|(usage, wanted)| {
-        let permits = has_flag(key, usage) && usages(algorithm).any(|(_, possible)| possible == usage);
+        let permits = key.is(usage, true) && usages(algorithm).any(|(_, possible)| possible == usage);
         usage.is_usage() && wanted != V::Bool(permits)
     });
     let fields = [

@@ -41,7 +41,7 @@ impl Existing {
     ) -> Result<(), ApiError> {
         for (attribute, value) in values {
             if self.condition.unused.insert((attribute, value.clone())) {
-                self.add(objects.list(&[(attribute, V::Bytes(value))].into(), usize::MAX).await?.0);
+                self.add(objects.list_with(attribute, &value).await?);
             }
         }
         Ok(())

@@ -5,7 +5,7 @@ use crate::command::key::existence::{Contents, Wanted, presence, with_label};
 use crate::command::key::selection::ids_of;
 use crate::command::prelude::*;
 use crate::output::describe_object;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V};
+use keyraft_core::domain::AttributeType as A;
 use keyraft_protocol::Condition;
 use std::collections::BTreeSet;
 
@@ -42,7 +42,7 @@ pub(super) async fn transfer(
 ) -> Result<Vec<Outcome>> {
     let mut rows = Vec::new();
     if sources.iter().any(|source| source.plan.is_ok()) {
-        rows = objects.list(&[(name.0, V::Bytes(name.1.clone()))].into(), usize::MAX).await?.0;
+        rows = objects.list_with(name.0, &name.1).await?;
     }
     // An interrupted run may have a creation under way.
     let mut condition =
