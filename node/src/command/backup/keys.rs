@@ -3,7 +3,7 @@
 use super::file::{BackupRestore, temporary_token, verify_backup};
 use crate::command::key::existence::{Wanted, presence, with_label};
 use crate::command::key::lookup::{KeyName, parse_key_name};
-use crate::command::key::selection::is_one_key;
+use crate::command::key::selection::{is_one_key, label_of};
 use crate::command::prelude::*;
 use crate::process;
 use crate::secret::fill_random;
@@ -194,17 +194,10 @@ impl<'a> KeyRestore<'a> {
         if self.allow_duplicate {
             return Ok(());
         }
-        let (record, (partition, objects)) = (&object.content.record, self.objects_of(name)?);
-        let (label, public_key) = (record.bytes(A::LABEL), record.bytes(A::PUBLIC_KEY_INFO));
-        let wanted = Wanted {
-            class: record.class,
-            algorithm: record.algorithm,
-            label: Some(label),
-            id: None,
-            public_key: Some(public_key).filter(|key| !key.is_empty()),
-        };
-        let namesakes = with_label(&objects, label).await?;
-        let mut others = Vec::from_iter(presence(wanted, &namesakes).rivals.iter().map(|row| row.object));
+        let (new, (partition, objects)) = (row_of(object), self.objects_of(name)?);
+        let rows = with_label(&objects, label_of(&new)).await?;
+        let mut others =
+            Vec::from_iter(presence(Wanted::like(&new), &rows).rivals.iter().map(|row| row.object));
         others.retain(|id| !self.rows.iter().any(|done| done.object == *id));
         // Objects that existed side by side may do so again.
         let mut beside = BTreeMap::new();
@@ -281,13 +274,16 @@ fn is_certificate(object: &BackupObject) -> bool {
     object.content.record.class == ObjectClass::Certificate
 }
 
+/// Only with its label and its public key, because a row is not wiped from memory.
 fn row_of(object: &BackupObject) -> ObjectRow {
     let record = &object.content.record;
     ObjectRow {
         object: object.name.object,
         class: record.class,
         algorithm: record.algorithm,
-        attributes: [(A::PUBLIC_KEY_INFO, V::Bytes(record.bytes(A::PUBLIC_KEY_INFO).to_vec()))].into(),
+        attributes: [A::LABEL, A::PUBLIC_KEY_INFO]
+            .map(|name| (name, V::Bytes(record.bytes(name).to_vec())))
+            .into(),
         warnings: Vec::new(),
     }
 }

@@ -1,7 +1,8 @@
 //! `key copy`: clones a key into another group, or begins and ends the ceremony for a locked one.
 
+use super::existence::{Wanted, presence, with_label};
 use super::lookup::KeyLookup;
-use super::selection::ids_of;
+use super::selection::{ids_of, label_of};
 use crate::command::ceremony::request::Written;
 use crate::command::prelude::*;
 use crate::files::ceremony_file;
@@ -9,7 +10,7 @@ use crate::files::text_file::check_creatable;
 use crate::member_client::operator::connect_as_operator;
 use crate::output::receiver_name;
 use crate::secret::shell_quote;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, ObjectClass};
+use keyraft_core::domain::ObjectClass;
 use keyraft_custody::ceremony_file::RequestFile;
 use keyraft_protocol::{CopyAnswer, CopySummary};
 
@@ -70,13 +71,7 @@ impl Action for KeyCopy {
         let is_protected = source.protected().await?.iter().any(|object| ids.contains(object));
         let target = group.objects()?.protecting(is_protected);
         for original in &originals {
-            check_label_is_free(
-                &target,
-                partition,
-                original.class,
-                original.bytes(A::LABEL).unwrap_or_default(),
-            )
-            .await?;
+            check_label_is_free(&target, partition, original.class, label_of(original)).await?;
         }
         if let Some(out) = out.filter(|_| is_locked) {
             originals.sort_by_key(|row| !row.class.is_resident());
@@ -187,18 +182,18 @@ fn with_copied(mut failure: ApiError, rows: &[ObjectRow]) -> ApiError {
     failure
 }
 
-/// A second object of the same class and label would break the applications that search for the first one.
+/// A second object of the same class and label would break the applications that search for the first one. Other rivals
+/// pass, because a copy has no `--allow-duplicate`.
 async fn check_label_is_free(
     target: &Objects<'_>,
     partition: &Name,
     class: ObjectClass,
     label: &[u8],
 ) -> Result<()> {
-    if label.is_empty() {
-        return Ok(());
-    }
-    let template = [(A::CLASS, V::Number(class.number())), (A::LABEL, V::Bytes(label.to_vec()))];
-    let Some(existing) = target.find(&template.into(), None).await?.0.pop() else { return Ok(()) };
+    let wanted = Wanted { class, algorithm: None, label: Some(label), id: None, public_key: None };
+    let rows = with_label(target, label).await?;
+    let rival = presence(wanted, &rows).rivals.into_iter().rfind(|row| row.class == class);
+    let Some(existing) = rival.map(|row| row.object) else { return Ok(()) };
     let what = format!("the target group already has object {existing} with this label. Nothing was copied");
     let help = format!("'keyraft --operator FOLDER key show {existing} --partition {partition}' shows it");
     Err(CommandError::refused(what, help))

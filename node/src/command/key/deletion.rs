@@ -1,5 +1,6 @@
 //! `key delete`, `key restore` and `key purge`.
 
+use super::existence::check_labels_are_free;
 use super::lookup::{KeyLookup, KeyName, parse_key_name};
 use super::selection::ids_of;
 use crate::cli::confirmation::should_ask;
@@ -106,7 +107,7 @@ impl Action for KeyRestore {
         let keys = find_deleted_keys(objects, &self.keys).await?;
         if !self.allow_duplicate {
             for (index, key) in keys.iter().enumerate() {
-                KeyLookup::new(objects).check_labels_are_free(key, &keys[..index].concat()).await?;
+                check_labels_are_free(objects, key, &keys[..index].concat()).await?;
             }
         }
         let mut rows = Vec::new();

@@ -2,15 +2,16 @@
 //!
 //! PKCS#11 gives a key no identity: labels and ids may repeat, and the value of a secret key cannot be read. Yet every
 //! command that adds keys must be safe to repeat, and must not put a second key where applications expect one. So
-//! `key create`, `key import` of a file or a token, `backup restore --key` and `apply` all ask [`presence`], which sorts
-//! the objects of a partition in two ways:
+//! `key create`, `key import`, `key copy`, `key move`, `key restore`, `backup restore --key` and `apply` all ask
+//! [`presence`], which sorts the objects of a partition in three ways:
 //!
 //! - A *candidate* has the class, the type and the names of the wanted object. For a key that is to be generated, that is
 //!   all there is to know. Otherwise the content decides. [`Contents`] compares it with a value in clear. The keys of a
 //!   backup are wrapped, so the primary compares those in its token.
-//! - A *rival* is what an application could get instead of the new object when it searches for the label. Applications
-//!   search for a key among all keys, for a certificate among certificates, and for a data object among data objects. The
-//!   two keys of one pair are meant to share their label.
+//! - A *namesake* has its label, and would make that label ambiguous on the command line. The two keys of one pair and
+//!   their certificates are meant to share a label, so they are no namesakes of each other.
+//! - A *rival* is a namesake that an application could get instead of the new object. Applications search for a key among
+//!   all keys, for a certificate among certificates, and for a data object among data objects.
 //!
 //! What follows from that is up to the command and its options. The answer is out of date as soon as it is read, so
 //! creations and imports carry a condition, with which the group refuses them if a further namesake has appeared.
@@ -37,9 +38,18 @@ pub(crate) struct Wanted<'a> {
     pub public_key: Option<&'a [u8]>,
 }
 
-/// An object can be in both lists.
+impl<'a> Wanted<'a> {
+    /// An object that comes from elsewhere with its label. It may share its CKA_ID with others.
+    pub fn like(row: &'a ObjectRow) -> Self {
+        let (label, public_key) = (Some(label_of(row)), row.bytes(A::PUBLIC_KEY_INFO));
+        Self { class: row.class, algorithm: row.algorithm, label, id: None, public_key }
+    }
+}
+
+/// An object can be in several lists.
 pub(crate) struct Presence<'a> {
     pub candidates: Vec<&'a ObjectRow>,
+    pub namesakes: Vec<&'a ObjectRow>,
     /// Secret and private keys come first, because a message names only one.
     pub rivals: Vec<&'a ObjectRow>,
 }
@@ -52,19 +62,23 @@ pub(crate) fn presence<'a>(wanted: Wanted<'_>, rows: &'a [ObjectRow]) -> Presenc
             && !names.is_empty()
             && names.iter().all(|(name, value)| row.bytes(*name).unwrap_or_default() == *value)
     };
-    let is_other_half = |row: &ObjectRow| {
-        row.class != wanted.class
-            && wanted.public_key.is_some()
-            && row.bytes(A::PUBLIC_KEY_INFO) == wanted.public_key
+    let is_of_same_key = |row: &ObjectRow| {
+        use ObjectClass::{Certificate, PrivateKey, PublicKey};
+        match (row.class, wanted.class) {
+            (Certificate, PrivateKey | PublicKey) | (PrivateKey | PublicKey, Certificate) => true,
+            (PrivateKey, PublicKey) | (PublicKey, PrivateKey) => {
+                wanted.public_key.is_some() && row.bytes(A::PUBLIC_KEY_INFO) == wanted.public_key
+            }
+            _ => false,
+        }
     };
-    let is_rival = |row: &&ObjectRow| {
-        wanted.label.is_some_and(|label| !label.is_empty() && label_of(row) == label)
-            && are_searched_together(row.class, wanted.class)
-            && !is_other_half(row)
-    };
-    let mut rivals = Vec::from_iter(rows.iter().filter(is_rival));
+    let has_label =
+        |row: &ObjectRow| wanted.label.is_some_and(|label| !label.is_empty() && label_of(row) == label);
+    let namesakes = Vec::from_iter(rows.iter().filter(|row| has_label(row) && !is_of_same_key(row)));
+    let mut rivals = namesakes.clone();
+    rivals.retain(|row| are_searched_together(row.class, wanted.class));
     rivals.sort_by_key(|row| !row.class.is_resident());
-    Presence { candidates: rows.iter().filter(is_candidate).collect(), rivals }
+    Presence { candidates: rows.iter().filter(is_candidate).collect(), namesakes, rivals }
 }
 
 pub(crate) fn are_searched_together(one: ObjectClass, other: ObjectClass) -> bool {
@@ -77,6 +91,26 @@ pub(crate) async fn with_label(objects: &Objects<'_>, label: &[u8]) -> Result<Ve
         return Ok(Vec::new());
     }
     objects.list_with(A::LABEL, label).await
+}
+
+/// Refuses objects that would have a namesake in this partition, or among the `earlier` ones that go there too.
+pub(super) async fn check_labels_are_free(
+    objects: &Objects<'_>,
+    rows: &[ObjectRow],
+    earlier: &[ObjectRow],
+) -> Result<()> {
+    for row in rows {
+        let mut others = with_label(objects, label_of(row)).await?;
+        others.extend_from_slice(earlier);
+        if let Some(other) = presence(Wanted::like(row), &others).namesakes.first() {
+            let other = output::describe_object(other);
+            return Err(CommandError::refused(
+                format!("{other} has the same label, so applications could get either. Nothing was changed"),
+                "move or delete that object first, or use --allow-duplicate if it is not protected",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// What the group shows of the contents of some candidates. One request reads the fingerprints of many.
@@ -155,27 +189,43 @@ mod tests {
     use super::*;
     use ObjectClass::{Certificate, Data, PrivateKey, PublicKey, SecretKey};
 
+    /// An object with the label `web`. The key 0 is no public key.
+    fn row(id: u64, class: ObjectClass, key: u8) -> ObjectRow {
+        let attributes =
+            [(A::LABEL, V::Bytes(b"web".into())), (A::PUBLIC_KEY_INFO, V::Bytes(vec![key; key.into()]))];
+        ObjectRow {
+            object: ObjectId(id),
+            class,
+            algorithm: None,
+            attributes: attributes.into(),
+            warnings: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn only_a_pair_and_its_certificates_are_no_namesakes() {
+        let has_namesake = |new: &ObjectRow, class, key| {
+            !presence(Wanted::like(new), &[row(4, class, key)]).namesakes.is_empty()
+        };
+        let (private, certificate) = (row(2, PrivateKey, 1), row(3, Certificate, 1));
+        for (class, key) in [(PublicKey, 1), (Certificate, 1), (Certificate, 2)] {
+            assert!(!has_namesake(&private, class, key), "{class} {key}");
+        }
+        for (class, key) in [(PublicKey, 2), (PrivateKey, 1), (SecretKey, 1), (Data, 0)] {
+            assert!(has_namesake(&private, class, key), "{class} {key}");
+        }
+        assert!(has_namesake(&certificate, Certificate, 1) && has_namesake(&certificate, SecretKey, 0));
+    }
+
     #[test]
     fn key_has_rivals_among_all_keys_except_its_other_half() {
         let objects =
             [(PublicKey, 1), (PublicKey, 2), (PrivateKey, 1), (SecretKey, 0), (Certificate, 1), (Data, 0)];
-        let rows = Vec::from_iter(objects.into_iter().zip(0..).map(|((class, key), id)| {
-            ObjectRow {
-                object: ObjectId(id),
-                class,
-                algorithm: None,
-                attributes: [
-                    (A::LABEL, V::Bytes(b"web".into())),
-                    (A::PUBLIC_KEY_INFO, V::Bytes(vec![key; key.into()])),
-                ]
-                .into(),
-                warnings: Vec::new(),
-            }
-        }));
+        let rows = Vec::from_iter(objects.into_iter().zip(0..).map(|((class, key), id)| row(id, class, key)));
         let find = |class, label: Option<&str>, public_key: Option<&[u8]>| {
             let wanted =
                 Wanted { class, algorithm: None, label: label.map(str::as_bytes), id: None, public_key };
-            let Presence { candidates, rivals } = presence(wanted, &rows);
+            let Presence { candidates, rivals, .. } = presence(wanted, &rows);
             [candidates, rivals].map(|all| Vec::from_iter(all.iter().map(|row| row.object.0)))
         };
         assert_eq!(find(PrivateKey, Some("web"), Some(&[1])), [vec![2], vec![2, 3, 1]]);

@@ -1,8 +1,6 @@
 //! Finds a key by its object id, or by its label if that is unique.
 
-use super::selection::{
-    are_duplicates, is_key_with_own_certificates, is_one_key, label_of, was_imported_with,
-};
+use super::selection::{is_key_with_own_certificates, is_one_key, label_of, was_imported_with};
 use crate::command::prelude::*;
 use futures::{StreamExt, stream};
 use keyraft_client::objects::{ObjectClient, SendRequest};
@@ -105,23 +103,6 @@ impl<'a> KeyLookup<'a, '_> {
     /// An object, or a pair with all certificates that have the pair's label.
     pub async fn find_with_certificates(&self, name: &str) -> Result<Vec<ObjectRow>> {
         self.select(name, is_one_key).await
-    }
-
-    /// Refuses objects whose label belongs to another key here, or to one in `earlier`.
-    pub async fn check_labels_are_free(&self, rows: &[ObjectRow], earlier: &[ObjectRow]) -> Result<()> {
-        for row in rows.iter().filter(|row| !label_of(row).is_empty()) {
-            let existing = self.find_by_label(label_of(row)).await?;
-            if let Some(other) = existing.iter().chain(earlier).find(|other| are_duplicates(row, other)) {
-                return Err(CommandError::refused(
-                    format!(
-                        "{} has the same label, so applications could get either. Nothing was changed",
-                        output::describe_object(other)
-                    ),
-                    "move or delete that object first, or use --allow-duplicate if it is not protected",
-                ));
-            }
-        }
-        Ok(())
     }
 
     async fn select(&self, name: &str, is_unique: fn(&[ObjectRow]) -> bool) -> Result<Vec<ObjectRow>> {

@@ -1,5 +1,6 @@
 //! `key move`.
 
+use super::existence::check_labels_are_free;
 use super::lookup::KeyLookup;
 use super::selection::ids_of;
 use crate::command::prelude::*;
@@ -28,7 +29,7 @@ impl Action for KeyMove {
         let rows = KeyLookup::new(objects).find_with_certificates(key).await?;
         if !allow_duplicate && from != to {
             let target = client.in_partition(to).await?.objects()?;
-            KeyLookup::new(&target).check_labels_are_free(&rows, &[]).await?;
+            check_labels_are_free(&target, &rows, &[]).await?;
         }
         let partitions = client.partition_rows().await?;
         objects.change_partition(from, PartitionChange::Move(ids_of(&rows), to.clone())).await?;

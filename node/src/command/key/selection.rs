@@ -68,14 +68,6 @@ pub(crate) fn certified_key(Fields { public_key, .. }: &Fields) -> Vec<u8> {
         .map_or_else(|| public_key.clone(), |key| key.spki().to_vec())
 }
 
-/// True if a search for the label of one of them could return the other one instead.
-pub(crate) fn are_duplicates(a: &ObjectRow, b: &ObjectRow) -> bool {
-    a.object != b.object
-        && !label_of(a).is_empty()
-        && label_of(a) == label_of(b)
-        && !is_one_key(&[a.clone(), b.clone()])
-}
-
 fn is_pair(private: &ObjectRow, public: &ObjectRow) -> bool {
     let [a, b] = [private, public].map(|row| row.bytes(AttributeType::PUBLIC_KEY_INFO).unwrap_or_default());
     (private.class, public.class) == (ObjectClass::PrivateKey, ObjectClass::PublicKey)
@@ -104,10 +96,9 @@ mod tests {
         };
         let key = [row(1, PublicKey, 1), row(2, PrivateKey, 1), row(3, Certificate, 1)];
         assert!(is_one_key(&key) && is_object_or_pair(&key[..2]) && !is_object_or_pair(&key));
-        assert!(key.iter().all(|part| !are_duplicates(part, &key[1])));
         for other in [row(4, PublicKey, 2), row(4, PrivateKey, 1), row(4, SecretKey, 1)] {
-            assert!(are_duplicates(&key[1], &other), "{other:?}");
+            assert!(!is_one_key(&[key[1].clone(), other.clone()]), "{other:?}");
         }
-        assert!(are_duplicates(&key[2], &row(4, Certificate, 1)));
+        assert!(!is_one_key(&[key[2].clone(), row(4, Certificate, 1)]));
     }
 }

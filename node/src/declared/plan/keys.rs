@@ -105,7 +105,7 @@ impl Planner<'_> {
             id: traits.id.as_ref().map(|id| &id.0[..]),
             public_key: None,
         };
-        let Presence { candidates, mut rivals } = presence(wanted, rows);
+        let Presence { candidates, mut rivals, .. } = presence(wanted, rows);
         rivals.retain(|row| row.class.is_resident());
         match rivals[..] {
             [] => {
