@@ -4,7 +4,7 @@ mod names; // the subject and its alternative names
 
 use super::lookup::{KeyLookup, KeyRole};
 use super::operations::{KeyUse, choose_mechanism};
-use super::signature::{Format, SignatureMethod, signature};
+use super::signature::Format;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::to_pem;
@@ -53,8 +53,9 @@ impl Action for KeyCsr {
         // temporary key, in which the key and the signature are then replaced.
         let template = self.names.request_for_temporary_key().map_err(failed)?;
         let info = request_info(&template, public.spki()).map_err(failed)?;
-        let method = SignatureMethod { named, context: &[], format: Format::Der };
-        let (signed, _) = signature(client, &self.with, &row, method, &info).await?;
+        let mut signing = self.with.signing(client, &row, named, None).await?;
+        signing.data = named.token_input(info.clone()).into();
+        let signed = Format::Der.encode(named, &signing.run(client).await?.0);
         let pem = to_pem("CERTIFICATE REQUEST", &request(info, algorithm, &signed).map_err(failed)?);
 
         let json = Request { csr: pem.clone(), mechanism: named.name() };

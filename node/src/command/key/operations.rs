@@ -1,5 +1,6 @@
 //! What the commands that use a key have in common.
 
+use crate::command::member_lookup::find_optional_member;
 use crate::command::prelude::*;
 use crate::command::report::write_out_with;
 use crate::command::streams::{self, JsonText};
@@ -44,6 +45,25 @@ pub struct KeyUse {
     /// Execute the operation on this member only (name or id)
     #[arg(long, value_name = "MEMBER")]
     pub at: Option<MemberName>,
+}
+
+impl KeyUse {
+    /// The operation that signs with this key, still without its data.
+    pub(super) async fn signing(
+        &self,
+        client: Requests<'_>,
+        key: &ObjectRow,
+        named: NamedMechanism,
+        context: Option<&str>,
+    ) -> Result<KeyOperation> {
+        Ok(KeyOperation {
+            object: key.object,
+            kind: UseKind::Sign,
+            mechanism: named.with_context(key.algorithm, context.unwrap_or_default().as_bytes())?,
+            data: Zeroizing::default(),
+            at: find_optional_member(client, self.at.as_ref()).await?,
+        })
+    }
 }
 
 pub(crate) struct KeyOperation {

@@ -2,7 +2,6 @@
 
 use super::lookup::{KeyLookup, KeyRole};
 use super::operations::{KeyOperation, KeyUse, OperationResult, Streams, choose_mechanism};
-use crate::command::member_lookup::find_optional_member;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
@@ -10,7 +9,6 @@ use crate::files::output_file::Secrecy;
 use crate::mechanism;
 use keyraft_client::objects::{NamedMechanism, Purpose, ecdsa};
 use keyraft_core::domain::UseKind;
-use zeroize::Zeroizing;
 
 /// The format of an ECDSA signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -19,6 +17,13 @@ pub enum Format {
     Der,
     /// r || s, as in PKCS#11
     Raw,
+}
+
+impl Format {
+    /// A signature as the token has returned it, in this format.
+    pub(super) fn encode(self, named: NamedMechanism, raw: &[u8]) -> Vec<u8> {
+        if named.is_ecdsa() && self == Self::Der { ecdsa::to_der(raw) } else { raw.to_vec() }
+    }
 }
 
 /// Sign
@@ -47,11 +52,9 @@ impl Action for KeySign {
         let row = KeyLookup::new(&client.objects()?).find(&self.with.key, KeyRole::Private).await?;
         streams::check_writable(self.streams.out.as_deref(), Secrecy::Public)?;
         let named = choose_mechanism(&self.with, &row, Purpose::Sign)?;
-        let context = self.context.as_deref().unwrap_or_default().as_bytes();
-        let method = SignatureMethod { named, context, format: self.format };
-        let operation = method.operation(client, &self.with, &row).await?;
+        let operation = self.with.signing(client, &row, named, self.context.as_deref()).await?;
         let (raw, by) = operation.run_on_input(client, named, self.streams.input.as_deref()).await?;
-        let bytes = method.formatted(&raw);
+        let bytes = self.format.encode(named, &raw);
         let encoding =
             self.encoding.unwrap_or_else(|| streams::default_encoding(self.streams.out.as_deref()));
         OperationResult { name: "signature", bytes: &bytes, encoding, named, by }.write(
@@ -106,9 +109,7 @@ impl Action for KeyVerify {
         if named.is_ecdsa() && self.format == Format::Der {
             signature = mechanism::signature_from_der(&signature, row.algorithm)?;
         }
-        let context = self.context.as_deref().unwrap_or_default().as_bytes();
-        let method = SignatureMethod { named, context, format: self.format };
-        let signing = method.operation(client, &self.with, &row).await?;
+        let signing = self.with.signing(client, &row, named, self.context.as_deref()).await?;
         let operation = KeyOperation { kind: UseKind::Verify(signature), ..signing };
         match operation.run_on_input(client, named, self.input.as_deref()).await {
             Ok((_, by)) => {
@@ -123,44 +124,6 @@ impl Action for KeyVerify {
             Err(problem) => Err(problem),
         }
     }
-}
-
-/// How a signature is made.
-pub(crate) struct SignatureMethod<'a> {
-    pub named: NamedMechanism,
-    pub context: &'a [u8],
-    pub format: Format,
-}
-
-impl SignatureMethod<'_> {
-    /// The operation, still without its data.
-    async fn operation(&self, client: Requests<'_>, with: &KeyUse, key: &ObjectRow) -> Result<KeyOperation> {
-        Ok(KeyOperation {
-            object: key.object,
-            kind: UseKind::Sign,
-            mechanism: self.named.with_context(key.algorithm, self.context)?,
-            data: Zeroizing::default(),
-            at: find_optional_member(client, with.at.as_ref()).await?,
-        })
-    }
-
-    fn formatted(&self, raw: &[u8]) -> Vec<u8> {
-        if self.named.is_ecdsa() && self.format == Format::Der { ecdsa::to_der(raw) } else { raw.to_vec() }
-    }
-}
-
-/// Signs data with a key. Returns the signature and the member that made it.
-pub(crate) async fn signature(
-    client: Requests<'_>,
-    with: &KeyUse,
-    key: &ObjectRow,
-    method: SignatureMethod<'_>,
-    data: &[u8],
-) -> Result<(Vec<u8>, MemberId)> {
-    let data = Zeroizing::new(method.named.token_input(data.to_vec()));
-    let operation = KeyOperation { data, ..method.operation(client, with, key).await? };
-    let (raw, by) = operation.run(client).await?;
-    Ok((method.formatted(&raw), by))
 }
 
 fields! {
