@@ -5,8 +5,7 @@ use super::plan::{HolderCheck, Request, Step};
 use crate::command::client::enrollment::{CertificateOptions, Folder, certificates_pem};
 use crate::command::credentials::pending_key;
 use crate::command::diagnose::audit::uses::set_recording;
-use crate::command::key::creation::Creation;
-use crate::command::key::creation::entries::Entry;
+use crate::command::key::creation::generate;
 use crate::command::prelude::*;
 use crate::encoding::{authority_pem_with, to_pem};
 use crate::engine::group_pin;
@@ -14,7 +13,6 @@ use crate::secret::{SecretPurpose, SecretSource};
 use keyraft::operations::client_folder::{CONFIG, FolderContents};
 use keyraft::operations::files::{NewFile, io_error, prepare_folder};
 use keyraft::operations::{clients, partitions};
-use keyraft_client::objects::NewObject;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{CertificateUse, ManagementChange, PartitionChange, Principal};
 use keyraft_protocol::{Enrollment, EnrollmentPurpose, SecretBytes};
@@ -111,9 +109,7 @@ impl Executor<'_> {
             Request::CreateKey { partition, algorithm, traits } => {
                 let mut client = client.in_partition(partition).await?;
                 client.limit = self.global.deadline_to_generate(*algorithm);
-                let entry = Entry::single(NewObject::Generated(*algorithm), traits);
-                let created = Creation::new(client.objects()?, traits, Vec::new()).run(&[entry]).await?;
-                self.warnings.extend(created.warnings);
+                self.warnings.extend(generate(client, *algorithm, traits).await?.warnings);
             }
             Request::CreateRing { ring, protect } => drop(ring.find_or_create(self.global, *protect).await?),
             Request::Enroll(enrollment) => self.enroll(enrollment).await?,

@@ -1,10 +1,8 @@
 //! `key create`.
 
-use super::creation::Creation;
-use super::creation::entries::Entry;
+use super::creation::generate;
 use super::creation::traits::KeyTraits;
 use crate::command::prelude::*;
-use keyraft_client::objects::NewObject;
 use keyraft_core::domain::KeyAlgorithm;
 
 /// Create a key on every token
@@ -27,7 +25,6 @@ impl Action for KeyCreate {
     const EXAMPLES: &[&str] = &["key create ec:p256 --label web --if-absent"];
 
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
-        let entry = Entry::single(NewObject::Generated(self.algorithm), &self.traits);
-        Creation::new(client.objects()?, &self.traits, Vec::new()).run(&[entry]).await
+        generate(client, self.algorithm, &self.traits).await
     }
 }

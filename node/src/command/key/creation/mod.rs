@@ -1,7 +1,7 @@
 //! `key create` and `key import`. They search for the objects that have their names or their public keys, make a plan,
 //! and let the group execute it on the condition that no further such object has appeared.
 
-pub(crate) mod entries; // keys with their certificates (pure)
+pub(super) mod entries; // keys with their certificates (pure)
 pub(super) mod libp11; // a warning about OpenSSL's engine
 pub(crate) mod plan; // names, and what exists already (pure)
 pub(crate) mod traits; // the attributes on the command line
@@ -11,7 +11,8 @@ use super::selection::{ids_of, public_key_of};
 use crate::command::prelude::*;
 use crate::output::describe_object;
 use entries::Entry;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, ObjectClass};
+use keyraft_client::objects::NewObject;
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyAlgorithm, ObjectClass};
 use keyraft_protocol::Condition;
 use plan::Plan;
 use std::collections::BTreeSet;
@@ -19,7 +20,7 @@ use traits::KeyTraits;
 
 /// One run of either command.
 #[derive(derive_new::new)]
-pub(crate) struct Creation<'a> {
+pub(super) struct Creation<'a> {
     objects: Objects<'a>,
     traits: &'a KeyTraits,
     /// Those about the file.
@@ -55,8 +56,18 @@ impl Existing {
     }
 }
 
+/// `key create`, and the same step of `apply`.
+pub(crate) async fn generate(
+    client: Requests<'_>,
+    algorithm: KeyAlgorithm,
+    traits: &KeyTraits,
+) -> Result<CommandOutput> {
+    let entry = Entry::single(NewObject::Generated(algorithm), traits);
+    Creation::new(client.objects()?, traits, Vec::new()).run(&[entry]).await
+}
+
 impl Creation<'_> {
-    pub(crate) async fn run(mut self, entries: &[Entry]) -> Result<CommandOutput> {
+    pub(super) async fn run(mut self, entries: &[Entry]) -> Result<CommandOutput> {
         self.objects = self.objects.protecting(self.traits.protect);
         let is_nameless = |entry: &Entry| {
             entry.label.is_none()
