@@ -1,9 +1,9 @@
 //! `key-ring`: the library's versioned keys.
 
 use super::prelude::*;
-use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft::{ConnectOptions, Error, Group, KeyRing, KeySpec};
 use keyraft_client::operator_folder::OperatorFolder;
+use keyraft_core::domain::RING_ID_PREFIX;
 
 /// Manage key rings, the versioned keys of the library and of the KMS plugin
 #[derive(Debug, Subcommand)]
@@ -96,7 +96,7 @@ impl Action for KeyRingCommand {
         let versions = output::names(ring.versions().await.map_err(not_shown)?);
         let rows = versions.iter().map(|version| {
             let uses = if Some(version) == current.as_ref() { "encrypts and decrypts" } else { "decrypts" };
-            vec![format!("{ID_PREFIX}{name}/{version}"), uses.into()]
+            vec![format!("{RING_ID_PREFIX}{name}/{version}"), uses.into()]
         });
         let mut text = table(&["KEY", "USE"], rows);
         text.extend(warning);

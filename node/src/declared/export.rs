@@ -6,10 +6,9 @@ use super::present::{Partition, Present, ring_of};
 use crate::command::key::selection::label_of;
 use crate::command::partition::format_keep_deleted;
 use crate::command::prelude::*;
-use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft_core::domain::{
     AttributeType as A, CertificateUse, HostConfig, KeyAlgorithm, KeyFingerprint, OPTIONS, OptionValue,
-    Principal, Resource, Server, UNLIMITED, has_usage,
+    Principal, RING_ID_PREFIX, Resource, Server, UNLIMITED, has_usage,
 };
 use keyraft_protocol::GroupSettings;
 
@@ -163,7 +162,7 @@ fn key(row: &ObjectRow) -> Option<(String, KeyTable)> {
     let permitted = usages(algorithm).filter(|(_, usage)| row.is(*usage, true));
     let only =
         Vec::from_iter(permitted.filter_map(|(usage, _)| Some(usage.to_possible_value()?.get_name().into())));
-    if !is_plain(&label) || label.starts_with(ID_PREFIX) || only.is_empty() {
+    if !is_plain(&label) || label.starts_with(RING_ID_PREFIX) || only.is_empty() {
         return None;
     }
     let unless = |default, flag| Some(row.is(flag, true)).filter(|value| *value != default);

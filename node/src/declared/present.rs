@@ -6,11 +6,10 @@ use crate::command::key::creation::traits::parse_id;
 use crate::command::key::fingerprint;
 use crate::command::prelude::*;
 use keyraft::operations::clients::{Records, records};
-use keyraft::operations::key_rings::{ID_PREFIX, version_of};
 use keyraft_core::domain::machine_client;
 use keyraft_core::domain::{
     ApprovalRules, AttributeType as A, AttributeValue as V, ClientRole, Feature, KeyFingerprint, ObjectClass,
-    OperatorRole, Principal, Resource, Retired, RuleScope,
+    OperatorRole, Principal, RING_ID_PREFIX, Resource, Retired, RingVersion, RuleScope,
 };
 use keyraft_protocol::{ClientRow, GroupSettings, PartitionRow, QuotaRow, RecordedUses};
 use std::collections::BTreeSet;
@@ -194,7 +193,8 @@ impl Contents {
         let labels =
             table.keys.keys().filter_map(|label| Some((A::LABEL, values::label(label).ok()?.into_bytes())));
         let ids = table.keys.values().filter_map(|key| Some((A::ID, parse_id(key.id.as_ref()?).ok()?.0)));
-        let rings = table.key_rings.keys().map(|name| (A::ID, format!("{ID_PREFIX}{name}").into_bytes()));
+        let rings =
+            table.key_rings.keys().map(|name| (A::ID, format!("{RING_ID_PREFIX}{name}").into_bytes()));
         // Ids come first, or a key that another run creates in between would seem to have taken its own id.
         for (attribute, value) in ids.chain(rings).chain(labels) {
             let rows = objects.list_with(attribute, &value).await?;
@@ -227,5 +227,5 @@ impl Contents {
 
 /// The ring of which a key is a version.
 pub(super) fn ring_of(row: &ObjectRow) -> Option<Name> {
-    version_of(row.algorithm, &row.attributes).map(|(ring, _)| ring)
+    RingVersion::of(row.algorithm, &row.attributes).map(|version| version.ring)
 }

@@ -1,17 +1,9 @@
 //! What the commands need to know about key rings beyond their interface.
 
 use crate::calls::{offload, run};
-use crate::key_rings::key_version;
 use crate::{Error, Group, KeyRing, KeyVersion};
-use keyraft_client::domain::{Attributes, ClusterEpoch, KeyAlgorithm, Name};
+use keyraft_client::domain::ClusterEpoch;
 use keyraft_client::protocol::{ApiError, typed};
-
-pub use keyraft_client::domain::RING_ID_PREFIX as ID_PREFIX;
-
-/// The ring of a key, and its version there. None for any other object.
-pub fn version_of(algorithm: Option<KeyAlgorithm>, attributes: &Attributes) -> Option<(Name, KeyVersion)> {
-    key_version::version_of(algorithm, attributes)
-}
 
 /// The group's epoch. A restore increases it, and can make an earlier version of a ring the newest again.
 pub async fn epoch(group: &Group) -> Result<ClusterEpoch, Error> {

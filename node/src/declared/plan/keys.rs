@@ -10,12 +10,11 @@ use crate::command::prelude::*;
 use crate::declared::file::{Fault, KeyPath, KeyTable, PartitionTable, RingTable};
 use crate::declared::present::{Contents, ring_of};
 use crate::output::describe_object;
-use keyraft::operations::key_rings::ID_PREFIX;
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, ClientId, FipsMixed, KeyAlgorithm, LabelDigest, LogIndex,
-    NoFingerprint, PartialKeys, PartitionChange, RequestId, Unlocked, UnsupportedReason, WeakKeys,
-    can_have_usage,
+    NoFingerprint, PartialKeys, PartitionChange, RING_ID_PREFIX, RequestId, Unlocked, UnsupportedReason,
+    WeakKeys, can_have_usage,
 };
 use keyraft_core::names::check_visible;
 use std::collections::BTreeSet;
@@ -61,7 +60,7 @@ impl Planner<'_> {
     }
 
     fn put_ring(&mut self, at: &KeyPath, name: &Name, ring: &RingTable, target: &mut Target<'_>) -> Planned {
-        let id = format!("{ID_PREFIX}{name}");
+        let id = format!("{RING_ID_PREFIX}{name}");
         let rows = target.contents.with(A::ID, id.as_bytes());
         let versions = Vec::from_iter(rows.iter().filter(|row| ring_of(row).is_some()));
         let shown = ("key-ring", format!("{}/{name}", target.name));
@@ -286,7 +285,7 @@ impl Target<'_> {
 fn parse(at: &KeyPath, label: &str, table: &KeyTable) -> Planned<(KeyAlgorithm, KeyTraits)> {
     let label = values::label(label).map_err(|why| at.invalid(why))?;
     // Another key with the label of a version would not decrypt that version's data.
-    if label.starts_with(ID_PREFIX) {
+    if label.starts_with(RING_ID_PREFIX) {
         return Err(at.invalid("such labels belong to key rings: declare the ring in key_rings"));
     }
     let algorithm = at.parse("type", &table.r#type, str::parse::<KeyAlgorithm>)?;
