@@ -16,7 +16,7 @@
 //!
 //! 1. Binary objects are taken from its start. `asn1` tells them apart by the tags of their first fields, and `binary`
 //!    reads each one. They come first because a field of a certificate can contain text that looks like PEM.
-//! 2. `other_formats` names the binary formats that are not read, with the command that converts them.
+//! 2. `binary` also names the binary formats that are not read, with the command that converts them.
 //! 3. The rest is text, which [`keyraft_core::text`] decodes. Each PEM block holds a binary object of step 1, or a key of
 //!    OpenSSH. The content decides which, because many programs confuse the labels. But a label that promises another kind
 //!    of object is an error: a private key must not be stored as a certificate, which everybody may read.
@@ -24,7 +24,7 @@
 //!    a comment, unless it begins like a key in base64. Then it becomes a note or an error.
 //!
 //! Encrypted parts ask `password` for candidates. It asks the caller once, and only when the first such part is found.
-//! `kdf` and `pbe` then derive the key and decrypt, and the plaintext is read like any other object. At the end of every
+//! `pbe` then derives the key and decrypts, and the plaintext is read like any other object. At the end of every
 //! way, `keys` checks that the parts of a key fit together, and gives it its one form.
 //!
 //! A token of SoftHSM is a directory and not a file, so [`softhsm`] has an interface of its own.
@@ -47,20 +47,17 @@
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
 mod asn1; // what a binary object is
-mod binary; // DER objects, PKCS#7
+mod binary; // DER objects, PKCS#7, and formats that are refused by name
 mod contents; // what has been found in a file
 mod dnssec; // BIND's key files
 mod jwk; // JSON Web Keys
-mod kdf; // keys from passwords
 mod keys; // checks keys, and gives them one form
-mod other_formats; // formats that are refused by name
 mod password; // the password and its encodings
-mod pbe; // password-based encryption
+mod pbe; // password-based encryption, and its keys
 mod pfx; // PKCS#12
 mod problem; // why a file is refused
 pub mod softhsm; // the files of a SoftHSM token
 mod ssh; // OpenSSH
-mod zone_file; // the syntax of DNS records
 
 pub use contents::{Content, Item, KeyFile, OBJECTS_MAX};
 pub use dnssec::dnskeys;
@@ -168,7 +165,7 @@ fn read_any(bytes: &[u8], passwords: &mut Passwords<'_>, file: &mut KeyFile) -> 
     if asn1::begins_like_an_object(rest) {
         return Err(Problem::Damaged("the DER object"));
     }
-    other_formats::refuse(rest)?;
+    binary::refuse_other_formats(rest)?;
     text::check_encoding(rest)?;
     let before = file.count();
     let mut text = text::normalize(rest);

@@ -5,10 +5,10 @@
 
 use super::asn1::{self, Element, Kind};
 use super::contents::{Content, KeyFile};
-use super::kdf::{self, Kdf, Pkcs12Kdf};
 use super::password::Passwords;
 use super::problem::{Problem, Result};
 use super::{keys, pbe};
+use crate::pbe::{Kdf, Pkcs12Kdf};
 use const_oid::ObjectIdentifier;
 use const_oid::db::rfc5911::{ID_DATA, ID_ENCRYPTED_DATA};
 use cryptoki_sys::{CKK_AES, CKK_GENERIC_SECRET};
@@ -63,13 +63,13 @@ fn verify_mac(mac: &MacData, data: &[u8], passwords: &mut Passwords<'_>) -> Resu
         Ok((computed == mac.mac.digest.as_bytes()).then_some(()))
     };
     if asn1::nid(mac.mac.algorithm.oid) == Nid::PBMAC1 {
-        let Pbes2Params { kdf, encryption: hmac } = kdf::parameters(&mac.mac.algorithm)?;
-        let (kdf, digest) = (Kdf::new(&kdf)?, kdf::digest(&hmac)?);
+        let Pbes2Params { kdf, encryption: hmac } = pbe::parameters(&mac.mac.algorithm)?;
+        let (kdf, digest) = (Kdf::new(&kdf)?, pbe::digest(&hmac)?);
         // A short key would let a wrong password pass (RFC 9579, section 9).
-        let length = kdf.key_bytes().filter(|bytes| (20..=64).contains(bytes)).ok_or(kdf::INVALID)?;
+        let length = kdf.key_bytes().filter(|bytes| (20..=64).contains(bytes)).ok_or(pbe::INVALID)?;
         return passwords.unlock(kdf.iterations(), |password| verify(digest, &kdf.derive(password, length)?));
     }
-    let digest = kdf::digest(&mac.mac.algorithm)?;
+    let digest = pbe::digest(&mac.mac.algorithm)?;
     let kdf = Pkcs12Kdf { digest, salt: mac.mac_salt.as_bytes(), iterations: mac.iterations };
     passwords.unlock(mac.iterations.unsigned_abs().into(), |password| {
         verify(digest, &kdf.derive(password, Pkcs12KeyType::Mac, digest.size())?)
