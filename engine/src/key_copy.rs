@@ -190,7 +190,7 @@ impl KeyCopies {
 
     fn copyable_content(&self, object: ObjectId) -> ApiResult<(Generation, EnvelopeContent)> {
         let not_found = || ApiError::new(FailureKind::NotFound, format!("there is no object {object}"));
-        let partition = self.cx.state.read(|state| state.placement(object).partition);
+        let partition = self.cx.state.read(|state| state.partitions().placement(object).partition);
         let name = self.cx.active_content(partition, object).ok_or_else(not_found)?;
         let content = self.keyring.content(name)?;
         if content.record.attributes.get(&A::COPYABLE) == Some(&V::Bool(false)) {

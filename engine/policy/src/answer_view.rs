@@ -160,17 +160,17 @@ fn remove_value(record: &mut AttributeRecord) {
 
 /// Counts only the objects of a client's partitions, and shows the PINs of its oldest grant.
 fn restrict_to_grants(state: &State, who: &Principal, status: &mut GroupStatus) {
-    if state.partitions().all(|(id, _)| state.role_in(who, id).is_some()) {
+    if state.partitions().iter().all(|(id, _)| state.role_in(who, id).is_some()) {
         return;
     }
-    let mut grants = state.grants().of(who);
+    let mut grants = state.partitions().grants().of(who);
     grants.retain(|(id, _)| state.role_in(who, *id).is_some());
     let has_pin = |role| grants.first().is_some_and(|(id, _)| state.pins_in(*id).pin(role).hash.is_some());
     (status.user_pin, status.so_pin) = (has_pin(Role::User), has_pin(Role::SecurityOfficer));
 
     let granted: BTreeSet<PartitionId> = grants.iter().map(|(id, _)| *id).collect();
     let all: u64 = granted.iter().map(|id| state.partition_usage(*id).objects).sum();
-    let is_granted = |object| granted.contains(&state.placement(object).partition);
+    let is_granted = |object| granted.contains(&state.partitions().placement(object).partition);
     let count = |generation| {
         state.objects().filter(|(id, row)| row.content.generation == generation && is_granted(*id)).count()
             as u64

@@ -95,7 +95,7 @@ impl Own<'_> {
     }
 
     fn has_partition(&self, name: &Name) -> bool {
-        self.state.partition_named(name).is_ok_and(|(id, _)| self.partitions.contains(&id))
+        self.state.partitions().named(name).is_ok_and(|(id, _)| self.partitions.contains(&id))
     }
 
     fn has_object(&self, object: ObjectId) -> bool {
@@ -104,7 +104,7 @@ impl Own<'_> {
 
     /// With a new key for a client that also has another partition, the operator would get into that one.
     fn has_client(&self, name: &Name) -> bool {
-        let grants = self.state.grants().of(&Principal::of_application(name));
+        let grants = self.state.partitions().grants().of(&Principal::of_application(name));
         !grants.is_empty() && grants.iter().all(|(partition, _)| self.partitions.contains(partition))
     }
 }

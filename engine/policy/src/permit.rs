@@ -256,7 +256,7 @@ impl Permit<'_> {
     ) -> AttributeRecord {
         let mut record = key.clone();
         // The creator of a session object could have chosen any attributes.
-        if id.is_some_and(|id| state.placement(id).protected)
+        if id.is_some_and(|id| state.partitions().placement(id).protected)
             || key.flag(A::TOKEN) && !(self.may_change && key.flag(A::MODIFIABLE))
         {
             usages::fix_permissions(&mut record);

@@ -149,7 +149,7 @@ fn check_suspension_without_approver(
 ) -> ApiResult<()> {
     match (caller, change_of(request)) {
         (Caller::Operator(own, _), Some(C::SuspendOperator(name)))
-            if own != name && !state.approval_rules().active.is_empty() =>
+            if own != name && !state.approvals().rules().active.is_empty() =>
         {
             let text = format!(
                 "the group has an approval rule, and the operator '{own}' is no approver: let an approver or root on a \

@@ -147,7 +147,7 @@ impl Access {
 
     pub fn client_details(&self) -> BTreeMap<ApplicationName, keyraft_core::domain::ClientDetails> {
         self.cx.state.read(|state| {
-            state.client_details().map(|(name, details)| (name.clone(), details.clone())).collect()
+            state.clients().details().map(|(name, details)| (name.clone(), details.clone())).collect()
         })
     }
 
@@ -177,15 +177,16 @@ impl Access {
             && from != to
         {
             self.check_moved_keys(from, objects, to).await?;
-            if let Ok(from) = self.cx.state.read(|state| state.partition_named(from).map(|(id, _)| id)) {
+            if let Ok(from) = self.cx.state.read(|state| state.partitions().named(from).map(|(id, _)| id)) {
                 Box::pin(self.keyring.retire_labels(keyraft_state::Author::operator(from), objects)).await?;
             }
         }
         if let ManagementChange::Partition(_, PartitionChange::Purge(objects)) = &change {
             self.cx.check_no_conflicts()?;
             // Until then, a member may still encrypt with them. The operator decides anew once that is over.
-            let deletion =
-                |state: &State| objects.iter().filter_map(|id| state.kept(*id)?.awaits_finality).max();
+            let deletion = |state: &State| {
+                objects.iter().filter_map(|id| state.deleted().kept(*id)?.awaits_finality).max()
+            };
             if let Some(deletion) = self.cx.state.read(deletion) {
                 self.primary.wait_for_finality(deletion, "nothing was purged, because the deletion").await?;
             }
@@ -202,7 +203,7 @@ impl Access {
         let ids = self
             .cx
             .state
-            .read(|state| [from, to].map(|name| state.partition_named(name).ok().map(|(id, _)| id)));
+            .read(|state| [from, to].map(|name| state.partitions().named(name).ok().map(|(id, _)| id)));
         let [Some(from), Some(to)] = ids else { return Ok(()) };
         let objects = objects.iter().take(limits::OBJECTS_PER_PARTITION_CHANGE_MAX);
         objects.filter_map(|object| self.cx.active_content(from, *object)).try_for_each(|name| {

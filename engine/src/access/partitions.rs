@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) fn partition_rows(group: GroupId, state: &State) -> Vec<PartitionRow> {
     let applications = state.applications().all().map(|(name, _)| Principal::of_application(name));
-    let clients: BTreeSet<Principal> = applications.chain(state.grants().clients().cloned()).collect();
+    let clients: BTreeSet<Principal> =
+        applications.chain(state.partitions().grants().clients().cloned()).collect();
     let mut grants = BTreeMap::<_, Vec<_>>::new();
     let mut oldest = BTreeMap::<_, Vec<_>>::new();
     for client in clients {
-        let roles = state.grants().of(&client);
+        let roles = state.partitions().grants().of(&client);
         if let Some((partition, _)) = roles.first() {
             oldest.entry(*partition).or_default().push(client.clone());
         }
@@ -19,7 +20,7 @@ pub(crate) fn partition_rows(group: GroupId, state: &State) -> Vec<PartitionRow>
             grants.entry(partition).or_default().push((client.clone(), role));
         }
     }
-    let rows = state.partitions().map(|(id, partition)| PartitionRow {
+    let rows = state.partitions().iter().map(|(id, partition)| PartitionRow {
         id,
         name: partition.name.clone(),
         label: state.token_label(id).unwrap_or_default(),
@@ -29,7 +30,7 @@ pub(crate) fn partition_rows(group: GroupId, state: &State) -> Vec<PartitionRow>
         usage: state.partition_usage(id),
         quotas: partition.quotas.clone(),
         keep_deleted_seconds: partition.keep_deleted_seconds,
-        deleted: state.kept_usage(id).objects,
+        deleted: state.deleted().kept_usage(id).objects,
         grants: grants.remove(&id).unwrap_or_default(),
         oldest_grant_of: oldest.remove(&id).unwrap_or_default(),
     });

@@ -17,7 +17,7 @@ impl Admission {
         let (index, joiner) = (self.index.clone(), joiner.clone());
         let check = spawn_blocking(move || {
             let state = &pinned.state;
-            let mut kept = keyring.kept_keys(state.kept_after(None))?;
+            let mut kept = keyring.kept_keys(state.deleted().kept_after(None))?;
             if let JoinKind::NewToken(member) = kind
                 && let Some(old) = state.member(member)
             {

@@ -15,7 +15,7 @@ impl Approvals {
             next_tick(limits::APPROVAL_EXPIRY_INTERVAL).await;
             let now = self.cx.clock.unix();
             if self.cx.leads()
-                && self.cx.state.read(|state| state.has_expired_approval(now))
+                && self.cx.state.read(|state| state.approvals().has_expired(now))
                 && let Err(failure) =
                     self.cx.propose(Command::Approval(now, ApprovalChange::Expire.into())).await
             {

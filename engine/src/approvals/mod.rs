@@ -52,7 +52,8 @@ impl Unfinished {
 impl Approvals {
     /// False for nearly all requests, which then need no further call.
     pub fn may_apply_to(&self, request: &ClientRequest) -> bool {
-        request.guarded().is_some() && self.cx.state.read(|state| !state.approval_rules().active.is_empty())
+        request.guarded().is_some()
+            && self.cx.state.read(|state| !state.approvals().rules().active.is_empty())
     }
 
     /// Succeeds if the request may run now. If it needs approval, `noted` gets the details for its audit record.
@@ -70,7 +71,7 @@ impl Approvals {
             && self
                 .cx
                 .state
-                .read(|state| state.partition(partition).is_some() && !state.is_guarded(partition))
+                .read(|state| state.partitions().get(partition).is_some() && !state.is_guarded(partition))
         {
             return Ok(None);
         }
@@ -139,7 +140,7 @@ impl Approvals {
                 return self.cx.check_takes_no_recovery_key(member).map(|()| Answer::Done);
             }
             ApprovalCall::Rules => {
-                let rules = self.cx.state.read(|state| state.approval_rules().clone());
+                let rules = self.cx.state.read(|state| state.approvals().rules().clone());
                 return Ok(Answer::Approval(ApprovalAnswer::Rules(rules)));
             }
             ApprovalCall::After(last) => {
@@ -168,7 +169,7 @@ impl Approvals {
     fn answer(&self, status: Option<ApprovalStatus>) -> Answer {
         let describe = |id: &ObjectId| {
             let name = |state: &State| {
-                state.object(*id).map(|row| row.content).or(state.kept(*id).map(|row| row.content))
+                state.object(*id).map(|row| row.content).or(state.deleted().kept(*id).map(|row| row.content))
             };
             let record = self.keyring.record(self.cx.state.read(name)?).ok()?;
             Some((*id, record.class, truncated(&String::from_utf8_lossy(record.bytes(AttributeType::LABEL)))))

@@ -48,7 +48,7 @@ pub(super) fn step_of(
             let (object, attributes) = (request.object, [(request.attribute, request.value.clone())].into());
             of_call(
                 state,
-                state.placement(object).partition,
+                state.partitions().placement(object).partition,
                 vec![object],
                 GuardedCall::Modify(&attributes),
                 keyed,
@@ -111,7 +111,7 @@ fn describe_client(state: &State, name: &Name) -> Option<String> {
     };
     Some(format!(
         "the client logs in by {login}, with the TLS key {}",
-        listed([key].iter().chain(state.old_keys_of(name)))
+        listed([key].iter().chain(state.clients().old_keys_of(name)))
     ))
 }
 
@@ -141,7 +141,7 @@ fn of_call(
 ) -> ApiResult<ApprovalStep> {
     let gone =
         || ApiError::new(FailureKind::NotFound, "the partition does not exist: see 'keyraft partition list'");
-    let partition = state.partition(partition).ok_or_else(gone)?;
+    let partition = state.partitions().get(partition).ok_or_else(gone)?;
     let (name, first) = (partition.name.clone(), objects.first().copied().unwrap_or_default());
     let kept = match partition.keep_deleted_seconds {
         0 => "only a backup can restore it".into(),

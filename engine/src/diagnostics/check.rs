@@ -85,7 +85,10 @@ impl Diagnostics {
         let search = spawn_blocking(move || {
             let state = &pinned.state;
             let tokens = Vec::from_iter(state.members().map(|(_, row)| &row.info.profile));
-            let old = state.kept_after(None).filter(|row| Some(row.content.generation) < state.generation());
+            let old = state
+                .deleted()
+                .kept_after(None)
+                .filter(|row| Some(row.content.generation) < state.generation());
             match keyring.kept_keys(old) {
                 Ok(keys) => check_rewrappable(&tokens, &keys).err(),
                 Err(failure) => Some(format!("a deleted key that is kept cannot be read: {failure}")),

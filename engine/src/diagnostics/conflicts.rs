@@ -40,7 +40,7 @@ impl Diagnostics {
     }
 
     async fn compare_with(&self, member: MemberId) {
-        let own = self.cx.consensus.position().zip(self.cx.state.read(State::history_origin));
+        let own = self.cx.consensus.position().zip(self.cx.state.read(|state| state.history().origin()));
         let Some((position, origin)) = own else { return };
         let call = calls::conflict(ConflictRequest::Compare { position, origin });
         if let Ok(ConflictAnswer::Compared { is_in_conflict, position }) =
@@ -58,7 +58,7 @@ impl Diagnostics {
         origin: HistoryDigest,
         is_listed: bool,
     ) -> ApiResult<ConflictAnswer> {
-        let (position, own_origin) = self.cx.state.read(|state| (state.position(), state.history_origin()));
+        let (position, own_origin) = self.cx.state.read(|state| (state.position(), state.history().origin()));
         if !is_listed && own_origin != Some(origin) {
             return Err(ApiError::new(
                 FailureKind::Forbidden,

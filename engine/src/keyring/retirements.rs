@@ -9,7 +9,8 @@ use keyraft_state::{Author, Command};
 impl Keyring {
     /// Precedes the proposal that deletes, moves or renames these objects. Runs at the primary.
     pub async fn retire_labels(&self, author: Author, objects: &[ObjectId]) -> ApiResult<()> {
-        let partition = self.cx.state.read(|state| Some(state.partition(author.partition)?.name.clone()));
+        let partition =
+            self.cx.state.read(|state| Some(state.partitions().get(author.partition)?.name.clone()));
         let Some(partition) = partition.filter(|_| self.cx.supports(Feature::Retirements)) else {
             return Ok(());
         };

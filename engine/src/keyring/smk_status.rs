@@ -34,7 +34,7 @@ fn count_contents(state: &State) -> Vec<(Generation, usize)> {
         return vec![(only, state.content_count())];
     }
     // The same as `State::contents`, without the cost of its order.
-    let kept = state.kept_after(None).map(|row| row.content);
+    let kept = state.deleted().kept_after(None).map(|row| row.content);
     let kept = kept.filter(|kept| state.object(kept.object).is_none_or(|row| row.content != *kept));
     state.objects().map(|(_, row)| row.content).chain(kept).for_each(|content| {
         for (generation, count) in &mut counts {

@@ -35,7 +35,7 @@ impl Logins {
                 let Err(error) = self.reencrypt_pin(id, version, &hash, target).await else { continue };
                 // Other errors come from elections and concurrent changes, and end by themselves.
                 if error.kind == FailureKind::Internal && warnings.should_log(role, self.cx.clock.now()) {
-                    let partition = self.cx.state.read(|state| state.shown_partition(partition));
+                    let partition = self.cx.state.read(|state| state.partitions().shown(partition));
                     warn!(code = Event::PinNotReencrypted.code(), %role, partition, %error, "a PIN delays the rotation");
                 }
                 if !self.cx.leads() || self.cx.state.read(State::writable_generation) != Some(target) {

@@ -391,7 +391,7 @@ impl Logins {
         }
         let Some((valid, key)) = matching else {
             if tries >= limits::PIN_TRIES_MAX {
-                let partition = self.cx.state.read(|state| state.shown_partition(partition));
+                let partition = self.cx.state.read(|state| state.partitions().shown(partition));
                 warn!(
                     code = Event::LoginLocked.code(), client = %who, %role, partition,
                     "too many wrong PINs: this client is locked out"

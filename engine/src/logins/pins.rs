@@ -27,7 +27,7 @@ pub(super) fn refused(error: PinError) -> ApiError {
 /// The error for a rejection that advises `pin set`. Without the partition, that would end the logins of `default`.
 pub(super) fn pin_failure(state: &State, partition: PartitionId, rejection: &Rejection) -> ApiError {
     let mut failure = rejection_failure(rejection);
-    if let Some(name) = state.shown_partition(partition) {
+    if let Some(name) = state.partitions().shown(partition) {
         failure.message = failure.message.replace("pin set", &format!("pin set --partition {name}"));
     }
     failure
@@ -177,8 +177,10 @@ impl Logins {
         if let Some(answer) = self.cx.earlier_answer(request) {
             return answer;
         }
-        let found =
-            self.cx.state.read(|state| state.partition_named(name).map(|(partition, _)| (partition, role)));
+        let found = self
+            .cx
+            .state
+            .read(|state| state.partitions().named(name).map(|(partition, _)| (partition, role)));
         let id = found.map_err(|missing| rejection_failure(&missing.into()))?;
         if seconds == 0 || self.cx.state.read(|state| state.pin(id).hash.is_none()) {
             return self.set_pin(id, new, request).await;

@@ -26,7 +26,7 @@ const PAUSE_FACTOR: u32 = 10;
 type Marks = [LogIndex; 3];
 
 fn marks_of(state: &State) -> Marks {
-    let (kept, erasure) = (state.kept_marks(), state.erasure());
+    let (kept, erasure) = (state.deleted().marks(), state.erasure());
     [erasure.locked, kept.purged.max(erasure.restricted), kept.expired]
 }
 

@@ -58,7 +58,7 @@ impl Identities {
     async fn fingerprint(&self, partition: PartitionId, object: ObjectId) -> ApiResult<KeyFingerprint> {
         let (generation, content) = {
             let pinned = self.cx.consensus.pin_applied();
-            let kept = || Some(pinned.state.kept_in(partition, object).ok()?.content);
+            let kept = || Some(pinned.state.deleted().kept_in(partition, object).ok()?.content);
             let Some(name) = pinned.state.content_in(partition, object).or_else(kept) else {
                 return Ok(KeyFingerprint::Absent(NoFingerprint::Gone));
             };
@@ -97,7 +97,7 @@ impl Identities {
         let of_origin = Vec::from_iter(state.objects_with_origin(origin));
         let mut namesakes = BTreeSet::new();
         if partition.is_some() && NAME.iter().any(|part| !record.bytes(*part).is_empty()) {
-            let is_there = |id| Some(state.placement(id).partition) == partition;
+            let is_there = |id| Some(state.partitions().placement(id).partition) == partition;
             namesakes
                 .extend(self.index.search(&name_of(record), true, None, limits::FOUND_MAX, is_there).objects);
             // The index may still lack an object whose restore has timed out.
@@ -116,7 +116,7 @@ impl Identities {
                     let text = format!("the key is being created as object {id}: try again");
                     return Err(ApiError::new(FailureKind::Busy, text));
                 }
-                return Ok(Some((id, state.placement(id).partition)));
+                return Ok(Some((id, state.partitions().placement(id).partition)));
             }
         }
         Ok(None)

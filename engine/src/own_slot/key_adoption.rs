@@ -87,7 +87,7 @@ impl OwnSlot {
         let content = self.copy_foreign(object, foreign, generation).await?;
         if let Some(present) = self.find_adopted(&content, generation, partition).await? {
             return Ok(self.cx.state.read(|state| {
-                match state.partition(state.placement(present).partition) {
+                match state.partitions().get(state.partitions().placement(present).partition) {
                     // A second copy would give the key to the clients of both partitions.
                     Some(other) if state.is_foreign(partition, present) => AdoptionOutcome::Skipped(format!(
                         "the partition '{}' has it as object {present}: see 'keyraft key move'",
@@ -138,7 +138,7 @@ impl OwnSlot {
         let template = adoption::search_template(record);
         let candidates = self.index.search(&template, true, None, limits::OBJECTS_MAX, |_| true).objects;
         for &object in &candidates {
-            let partition = self.cx.state.read(|state| state.placement(object).partition);
+            let partition = self.cx.state.read(|state| state.partitions().placement(object).partition);
             let name = self.cx.active_content(partition, object).ok_or_else(|| {
                 ApiError::new(FailureKind::Busy, format!("object {object} is being created or deleted"))
             })?;

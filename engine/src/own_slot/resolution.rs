@@ -100,7 +100,7 @@ impl OwnSlot {
         loop {
             next_tick(limits::MEMBER_HEARTBEAT).await;
             let is_overruled = |object: &ObjectId| {
-                let at = self.cx.state.read(|state| state.placement(*object));
+                let at = self.cx.state.read(|state| state.partitions().placement(*object));
                 at.protected || !at.partition.is_default()
             };
             let overruled: Vec<ObjectId> = self.local_changes.list().deleted().filter(is_overruled).collect();

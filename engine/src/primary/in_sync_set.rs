@@ -42,7 +42,7 @@ fn sync_state_change(
     id: MemberId,
     member: &Member,
 ) -> Option<Command> {
-    if reports.diverged.contains(&id) && state.has_history() {
+    if reports.diverged.contains(&id) && state.history().has_begun() {
         let is_last = state.in_sync() == BTreeSet::from([id]);
         let is_recorded = state.members_in_conflict().any(|recorded| recorded == id);
         return (!is_last && !is_recorded)

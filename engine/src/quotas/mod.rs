@@ -61,7 +61,7 @@ impl Quotas {
     /// The name of a partition and its calls per second, if they are limited. Strangers do not use them up.
     fn partition_call_quota(&self, client: &Principal, partition: PartitionId) -> Option<(Name, u64)> {
         self.cx.state.read(|state| {
-            let row = state.partition(partition)?;
+            let row = state.partitions().get(partition)?;
             let quota = *row.quotas.get(&Resource::Calls)?;
             state.role_in(client, partition).map(|_| (row.name.clone(), quota))
         })

@@ -269,7 +269,10 @@ impl Handler for Service {
         Box::pin(async move {
             let name = caller.application()?;
             self.0.quorum.catch_up(limits::FIND_WAIT).await.then(|| {
-                self.0.cx.state.read(|state| keyraft_kmip::Settings { keys: state.key_defaults(name) })
+                self.0
+                    .cx
+                    .state
+                    .read(|state| keyraft_kmip::Settings { keys: state.clients().key_defaults(name) })
             })
         })
     }

@@ -86,7 +86,7 @@ impl Service {
                 return Ok(PeerAnswer::Later(why.into()));
             }
             self.0.audit.check_may_record()?;
-            if !state.approval_rules().active.is_empty() {
+            if !state.approvals().rules().active.is_empty() {
                 self.execute(typed::check_removal(member)).await?;
             }
             self.0.primary.remove_dead_member(member).await?;

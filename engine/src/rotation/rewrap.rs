@@ -123,7 +123,7 @@ impl Rotation {
                         batch.push((ContentKey { generation, ..old }, envelope));
                     }
                     Err(failure) => {
-                        let is_kept = self.cx.state.read(|state| state.kept(old.object).is_some());
+                        let is_kept = self.cx.state.read(|state| state.deleted().kept(old.object).is_some());
                         let hint = if is_kept { ". It is deleted: 'keyraft key purge' drops it" } else { "" };
                         let text =
                             format!("no member in sync could rewrap object {}: {failure}{hint}", old.object);

@@ -139,7 +139,8 @@ impl Scrubber {
     ) -> Result<Option<KeyOutcome>, Interruption> {
         let pinned = self.cx.consensus.pin_applied();
         let live = pinned.state.object(object).map(|row| (row.content, row.class.is_resident()));
-        let (name, is_key) = live.or_else(|| Some((pinned.state.kept(object)?.content, false))).unzip();
+        let (name, is_key) =
+            live.or_else(|| Some((pinned.state.deleted().kept(object)?.content, false))).unzip();
         let content = match name {
             Some(name) => self.verify_envelope(name, round).await?,
             None => {

@@ -54,7 +54,7 @@ pub fn remove_default_derive(key: &mut Attributes) {
 /// # Errors
 /// ACTION_PROHIBITED, if it is an unlocked key and the partition refuses those.
 pub fn check_partition(state: &State, id: PartitionId, content: &EnvelopeContent) -> ApiResult<()> {
-    let refusing = state.partition(id).filter(|_| state.refuses_unlocked_keys(id));
+    let refusing = state.partitions().get(id).filter(|_| state.partitions().refuses_unlocked_keys(id));
     let Some(partition) = refusing.map(|partition| &partition.name) else { return Ok(()) };
     let Some(KeyLock::Unlocked(reason)) = of(content) else { return Ok(()) };
     let help = match reason {

@@ -50,7 +50,7 @@ fn dispatch(state: &mut State, index: LogIndex, command: Command) -> Applied {
     let (approved, revocation) = (state.approved_step(&command)?, state.revocation_by(&command));
     let effects = execute(state, index, command)?;
     if !matches!(effects.outcome, CommandResult::Request(RequestState::Rejected(_))) {
-        approved.into_iter().for_each(|step| state.use_up(step));
+        approved.into_iter().for_each(|step| state.approvals_mut().use_up(step));
         revocation.into_iter().for_each(|revocation| state.record_revocation(revocation));
     }
     Ok(effects)
@@ -99,7 +99,7 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         }
         Command::EnterInSync { member } => state.enter_in_sync(index, member),
         Command::ReachInSync { member, reached } => state.reach_in_sync(index, member, reached),
-        Command::LeaveInSync { member, reason } => state.leave_in_sync(index, member, reason),
+        Command::LeaveInSync { member, reason } => state.members.leave_in_sync(index, member, reason),
         Command::ReserveIds { member, count } => state.reserve_ids(member, count),
         Command::ChangeObjects { request, author, change } => {
             let author = state.author_with_role(author, ClientRole::Officer)?;
@@ -132,7 +132,7 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::Approval(at, change) => state.change_approvals(at, *change),
         Command::Manage { request, change } => state.manage(index, &request, *change),
         Command::SetServingRole { member, serving_role } => {
-            state.set_serving_role(index, member, serving_role)
+            state.members.set_serving_role(index, member, serving_role)
         }
         Command::ChangeAddress(change) => state.change_address(change),
         Command::Rotation(change) => state.change_rotation(change),
@@ -147,10 +147,10 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::Upgrade(level) => state.upgrade(level),
         Command::RecordBackup(point) => state.record_backup(point),
         Command::RecordOrigins(origins) => Ok(state.record_origins(origins)),
-        Command::CountRetry { member } => state.count_retry(index, member),
-        Command::RequestReadmission { member } => state.request_readmission(index, member),
+        Command::CountRetry { member } => state.members.count_retry(index, member),
+        Command::RequestReadmission { member } => state.members.request_readmission(index, member),
         Command::SetWeight { member, weight } => state.set_weight(member, weight),
-        Command::SetPriority { member, priority } => state.set_priority(index, member, priority),
+        Command::SetPriority { member, priority } => state.members.set_priority(index, member, priority),
         Command::ConfirmFence { member, since } => state.confirm_fence(member, since),
         Command::CompareFailed { request, object, version } => {
             state.record_failed_comparison(index, &request, object, version)

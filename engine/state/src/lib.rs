@@ -44,12 +44,13 @@ mod values; // puts, deletes and revisions
 
 pub use access::Access;
 pub use access::applications::Applications;
-pub use access::clients::{ClientExpiry, ClientExpiryKind};
+pub use access::clients::{ClientExpiry, ClientExpiryKind, Clients};
 pub use access::kmip_authority::KmipAuthorityChange;
 pub use access::management_rejection::ManagementRejection;
 pub use access::operators::OperatorLimit;
 pub use access::partition_pins::{OldPin, PinId};
 pub use access::pins::{AttemptTag, Pin, PinChange, PinHash, Pins};
+pub use approvals::Approvals;
 pub use approvals::rejection::ApprovalRejection;
 pub use command::rejection::Rejection;
 pub use command::requests::RequestTable;
@@ -57,15 +58,15 @@ pub use command::{
     Author, Authority, Authorship, Bootstrap, Command, CommandResult, DeletionKind, Finalization,
     FinalizationResult, NewObject, ObjectChange, Refusal, RequestContext, RequestState,
 };
-pub use history::{EntryDigest, Relation};
+pub use history::{EntryDigest, History, Relation};
 pub use members::fencing::Fence;
-pub use objects::deleted::KeptMarks;
+pub use objects::deleted::{Deleted, KeptMarks};
 pub use objects::erasure::Erasure;
 pub use objects::kept::KeptObject;
 pub use objects::quotas::{QuotaExceeded, Quotas};
 pub use partitions::grants::Grants;
 pub use partitions::partition_rejection::PartitionRejection;
-pub use partitions::{Partition, Placement};
+pub use partitions::{Partition, Partitions, Placement};
 pub use smk::lock::{Lock, ReportedToken};
 pub use smk::lock_change::{AnswerId, Ceremony, LockChange, LockRejection, TaggedSmk};
 pub use smk::recovery_keys::{RecoveryChange, RecoveryInstallation};
@@ -199,7 +200,7 @@ pub struct State {
     history: history::History,
     requests: RequestTable,
 
-    members: OrdMap<MemberId, Member>,
+    members: members::Members,
     next_member: u64,
     invites: OrdMap<InviteId, Invite>,
     fence: Option<Fence>,
@@ -464,6 +465,6 @@ impl State {
     /// True if [`State::contents`] includes this envelope.
     pub fn has_content(&self, content: ContentKey) -> bool {
         self.objects.get(&content.object).is_some_and(|object| object.content == content)
-            || self.kept(content.object).is_some_and(|kept| kept.content == content)
+            || self.deleted.kept(content.object).is_some_and(|kept| kept.content == content)
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn growth_of(command: &Command, state: &State) -> Growth {
 
 /// A client's version has an owner if it has grown, unless it revokes its object. An operator's never has one.
 fn is_small_change(new: &NewObject, state: &State) -> bool {
-    let before = state.placement(new.content.object).bytes as usize;
+    let before = state.partitions().placement(new.content.object).bytes as usize;
     new.class != ObjectClass::Data
         && new.owner.is_none()
         && new.envelope.sealed.len() <= before + REVOCATION_BYTES

@@ -89,7 +89,7 @@ impl HistoryCheck {
 
     /// True if this member sends its position, and expects that of others.
     pub fn is_active(&self) -> bool {
-        self.read(State::has_history) && !mutant::is_on(Mutant::TrustLogIds)
+        self.read(|state| state.history().has_begun()) && !mutant::is_on(Mutant::TrustLogIds)
     }
 
     pub fn position(&self) -> Position {
@@ -271,7 +271,7 @@ pub(super) fn entries_contradict(live: &Checkpoint, previous: Option<LogId>, ent
     let mut ids = previous.into_iter().chain(entries.iter().map(|entry| entry.log_id));
     !mutant::is_on(Mutant::TrustLogIds)
         && (ids.any(|id| excludes(live.last, id))
-            || entries.iter().any(|entry| live.state.has_applied_other_than(entry)))
+            || entries.iter().any(|entry| live.state.history().has_applied_other_than(entry)))
 }
 
 /// True if a snapshot and this member's state have different histories.

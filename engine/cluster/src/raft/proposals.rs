@@ -55,7 +55,10 @@ impl TermMarker {
         let mut random = [0; 16];
         if ready
             && !is_under_way
-            && self.state.upgrade().is_some_and(|state| state.read(|state| state.lacks_mark_of(term)))
+            && self
+                .state
+                .upgrade()
+                .is_some_and(|state| state.read(|state| state.history().lacks_mark_of(term)))
             && getrandom::fill(&mut random).is_ok()
             && raft.write(Command::MarkTerm(random)).with_leader(LeaderId { term }).await.is_ok()
         {

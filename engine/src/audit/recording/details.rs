@@ -14,7 +14,7 @@ impl AuditLog {
         let (class, mut record) = audit::describe_request(request, uses)?;
         let partition = match (request, record.objects.first()) {
             (ClientRequest::KeyCopy(_), Some(exported)) => {
-                self.cx.state.read(|state| state.placement(*exported).partition)
+                self.cx.state.read(|state| state.partitions().placement(*exported).partition)
             }
             _ => called_partition(request),
         };
@@ -33,7 +33,7 @@ impl AuditLog {
     }
 
     pub(crate) fn shown_partition(&self, partition: PartitionId) -> Option<String> {
-        self.cx.state.read(|state| state.shown_partition(partition))
+        self.cx.state.read(|state| state.partitions().shown(partition))
     }
 
     pub(crate) fn record_result(

@@ -127,7 +127,7 @@ impl Fingerprints {
 
     fn read(&self, key: ObjectId) -> Option<(Generation, EnvelopeContent)> {
         let (name, class) = self.cx.state.read(|state| {
-            let kept = || state.kept(key).map(|row| (row.content, row.class));
+            let kept = || state.deleted().kept(key).map(|row| (row.content, row.class));
             state.object(key).map(|row| (row.content, row.class)).or_else(kept)
         })?;
         // The value of a certificate or a data object can change.

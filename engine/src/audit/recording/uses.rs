@@ -119,7 +119,7 @@ impl AuditLog {
         let partition = called_partition(request);
         Some(self.cx.state.read(|state| match request {
             ClientRequest::Slot(call) if state.role_in(&call.who, partition).is_none() => share::OTHER.into(),
-            _ => share_of(state.shown_partition(partition).as_deref()),
+            _ => share_of(state.partitions().shown(partition).as_deref()),
         }))
     }
 

@@ -334,7 +334,7 @@ impl OperationLog {
 impl LoggedOperation {
     fn into_row(self, cx: &Context) -> Operation {
         let (name, partition) =
-            (self.info.name, cx.state.read(|state| state.shown_partition(self.info.partition)));
+            (self.info.name, cx.state.read(|state| state.partitions().shown(self.info.partition)));
         let (code, reason) = self.failure.unwrap_or_default();
         Operation {
             at: self.at,

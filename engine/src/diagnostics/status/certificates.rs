@@ -36,8 +36,10 @@ impl Diagnostics {
     /// Also those of the KMIP CA and of the clients.
     pub fn known_certificates(&self) -> CertificateReport {
         let mut report = self.port_certificates();
-        let (authority, clients) =
-            self.cx.state.read(|state| (state.kmip_authority().cloned(), state.client_expiries(report.now)));
+        let (authority, clients) = self
+            .cx
+            .state
+            .read(|state| (state.kmip_authority().cloned(), state.clients().expiries(report.now)));
         report.expiries.extend(
             authority.and_then(|ca| pki::kmip::expiry(ExpiryKind::KmipAuthority, &ca.certificate).ok()),
         );

@@ -38,7 +38,7 @@ impl Diagnostics {
             expiries: self.known_certificates().expiries,
             partitions: partition_rows(self.cx.group, &state),
             leads_a_quorum: self.cx.consensus.current_leadership().is_me && self.cx.has_primary_contact(),
-            evicted_keys: state.evicted_keys(),
+            evicted_keys: state.deleted().evicted_keys(),
             token_queue: token_queue as u64,
             token_calls,
         }

@@ -80,14 +80,20 @@ impl VerifiedBackup {
     pub fn for_each_object(&mut self, mut visit: impl FnMut(BackupObject)) -> Result<(), BackupError> {
         let state = self.state().clone();
         self.reader.read_objects(&self.keys, |name, _, content| {
-            let at = state.placement(name.object);
+            let at = state.partitions().placement(name.object);
             let (partition, protected) = state
+                .deleted()
                 .kept(name.object)
                 .map_or((at.partition, at.protected), |kept| (kept.partition, kept.protected));
             visit(BackupObject {
                 name,
                 origin: state.origin(name.object),
-                partition: state.partition(partition).ok_or(BackupError::Object(name.object))?.name.clone(),
+                partition: state
+                    .partitions()
+                    .get(partition)
+                    .ok_or(BackupError::Object(name.object))?
+                    .name
+                    .clone(),
                 protected,
                 deleted: state.object(name.object).is_none_or(|row| matches!(row.phase, Phase::Deleting(_))),
                 content: content.clone(),

@@ -155,7 +155,7 @@ fn begin_epoch(
             return Ok(new);
         };
         for (object, reason) in store_objects(&mut backup, &*store, &info)? {
-            match old.state.kept(object) {
+            match old.state.deleted().kept(object) {
                 Some(_) => new.unsupported_kept.push(object),
                 None => drop(new.unsupported.insert(object, reason)),
             }
@@ -209,7 +209,7 @@ async fn restore_token(
 /// recovery key can approve. With one that cannot sign, the rules would lock everybody out for good.
 async fn prepare_restored(log: &mut SurvivingLog, recovery: &Arc<RecoveryKey>) {
     log.mark_as_restored();
-    if log.state.approval_rules().active.is_empty() {
+    if log.state.approvals().rules().active.is_empty() {
         return;
     }
     let key = recovery.clone();

@@ -229,7 +229,8 @@ async fn unsupported_keys(
     let (keys, in_log) =
         (keys?, log.contents.iter().map(|(name, sealed)| (*name, sealed)).collect::<BTreeMap<_, _>>());
     let needed = state.objects().filter(|(_, row)| row.phase == Phase::Active && row.is_held_by(me));
-    let kept = state.kept_after(None).map(|row| (row.content, " (deleted: see 'keyraft key purge')"));
+    let kept =
+        state.deleted().kept_after(None).map(|row| (row.content, " (deleted: see 'keyraft key purge')"));
     let unsupported = needed.map(|(_, row)| (row.content, "")).chain(kept).filter_map(|(name, note)| {
         let sealed = in_log.get(&name).copied().cloned().or_else(|| store.content(name).ok()?)?;
         let content = envelope::open(&keys.get(name.generation)?, identity.group, name, &sealed).ok()?;

@@ -99,8 +99,9 @@ impl Objects {
         if self.cx.state.read(|state| state.object(object).is_none()) {
             self.cx.run_until(until, Box::pin(self.quorum.wait_read_index_with_retry())).await?;
         }
-        let permit =
-            &self.permits.of_operator(self.cx.state.read(|state| state.placement(object).partition))?;
+        let permit = &self
+            .permits
+            .of_operator(self.cx.state.read(|state| state.partitions().placement(object).partition))?;
         let attributes = &Attributes::from([(attribute, value)]);
         let swap = Swap {
             request,
@@ -139,7 +140,7 @@ impl Objects {
     /// Records that a locked key has an unlocked copy in another group. Runs at the primary.
     pub async fn mark_was_unlocked(&self, change: Change, object: ObjectId, until: Instant) -> ApiResult<()> {
         let request = self.keyring.request_context(change.request, change.watermark, &object)?;
-        let partition = self.cx.state.read(|state| state.placement(object).partition);
+        let partition = self.cx.state.read(|state| state.partitions().placement(object).partition);
         let mark = async {
             let name = self.lookup.linearizable_lookup(partition, object, CKR_OBJECT_HANDLE_INVALID).await?;
             let mut content = self.keyring.content(name)?;
@@ -186,8 +187,10 @@ impl Objects {
         swap.attributes.get(&A::KMIP_PREVIOUS)?;
         let V::Bytes(name) = swap.attributes.get(&A::LABEL)? else { return None };
         let client = permit.caller().application()?;
-        let is_unique =
-            keyraft_kmip::is_unique_name(name, self.cx.state.read(|state| state.key_defaults(client)));
+        let is_unique = keyraft_kmip::is_unique_name(
+            name,
+            self.cx.state.read(|state| state.clients().key_defaults(client)),
+        );
         (is_unique && name != old)
             .then(|| Condition { unused: [(A::LABEL, name.clone())].into(), except: [swap.object].into() })
     }
@@ -197,7 +200,7 @@ impl Objects {
         permit.is_operator()
             && *swap.attributes == unextractable()
             && self.cx.supports(Feature::ProtectedRestrictions)
-            && self.cx.state.read(|state| state.placement(swap.object).protected)
+            && self.cx.state.read(|state| state.partitions().placement(swap.object).protected)
     }
 
     /// Proposes one replacement, or the result that the comparison failed. None if another change came first.

@@ -77,7 +77,7 @@ impl Objects {
             return None;
         };
         let V::Bytes(name) = template.get(&A::LABEL)? else { return None };
-        keyraft_kmip::is_unique_name(name, self.cx.state.read(|state| state.key_defaults(client)))
+        keyraft_kmip::is_unique_name(name, self.cx.state.read(|state| state.clients().key_defaults(client)))
             .then(|| Condition { unused: [(A::LABEL, name.clone())].into(), ..Condition::default() })
     }
 

@@ -93,7 +93,7 @@ impl Objects {
     /// Deletes all finalized objects of a partition. Repeating it continues with the remaining ones.
     pub async fn delete_everything(&self, permit: &Permit<'_>) -> ApiResult<()> {
         if let Some(object) =
-            self.cx.state.read(|state| state.protected_after(permit.partition(), None).next())
+            self.cx.state.read(|state| state.partitions().protected_after(permit.partition(), None).next())
         {
             let text = format!(
                 "nothing was deleted, because object {object} is protected: see 'keyraft key unprotect'"
@@ -173,7 +173,12 @@ impl Objects {
     ) -> ApiResult<Vec<(ContentKey, EnvelopeContent)>> {
         let pinned = self.cx.consensus.pin_applied();
         let open = |id: &ObjectId| {
-            let name = pinned.state.kept_in(partition, *id).map_err(|why| rejection_failure(&why))?.content;
+            let name = pinned
+                .state
+                .deleted()
+                .kept_in(partition, *id)
+                .map_err(|why| rejection_failure(&why))?
+                .content;
             Ok((name, self.keyring.content(name)?))
         };
         let kept: Vec<(ContentKey, _)> = deleted.iter().map(open).collect::<ApiResult<_>>()?;
@@ -188,14 +193,18 @@ impl Objects {
 
     /// Every member measures the time since the timer's last step, so a change of the primary loses none.
     pub async fn age_kept_objects(self: Arc<Self>) {
-        let last_step = || self.cx.state.read(State::kept_marks).aged;
+        let last_step = || self.cx.state.read(|state| state.deleted().marks()).aged;
         loop {
             let (since, start) = (last_step(), self.cx.clock.now());
             while last_step() == since {
                 next_tick(limits::KEPT_CHECK_INTERVAL).await;
                 let elapsed = self.cx.clock.now().saturating_duration_since(start);
                 if self.cx.leads()
-                    && self.cx.state.read(State::next_aging).is_some_and(|due| due <= elapsed)
+                    && self
+                        .cx
+                        .state
+                        .read(|state| state.deleted().next_aging())
+                        .is_some_and(|due| due <= elapsed)
                     && self.cx.check_no_conflicts().is_ok()
                 {
                     self.step_timer(since, elapsed.as_millis() as u64).await;
@@ -206,13 +215,15 @@ impl Objects {
 
     async fn step_timer(&self, since: LogIndex, elapsed_ms: u64) {
         let mut due = self.cx.state.read(|state| {
-            Vec::from_iter(state.expiring(elapsed_ms).map(|row| (row.partition, row.content.object)))
+            Vec::from_iter(
+                state.deleted().expiring(elapsed_ms).map(|row| (row.partition, row.content.object)),
+            )
         });
         let step = Command::AgeKept { since, elapsed_ms };
         if let Ok(Err(failure)) = timeout(limits::OVERALL, self.cx.propose(step)).await {
             debug!(%failure, "the expiry of deleted objects is repeated");
         }
-        self.cx.state.read(|state| due.retain(|(_, id)| state.kept(*id).is_none()));
+        self.cx.state.read(|state| due.retain(|(_, id)| state.deleted().kept(*id).is_none()));
         self.audit.audit_expiry(due);
     }
 }

@@ -53,7 +53,8 @@ impl Objects {
         object: ObjectId,
         is_forced: bool,
     ) -> Option<AttributeRecord> {
-        let is_refused = !is_forced && self.cx.state.read(|state| state.placement(object).protected);
+        let is_refused =
+            !is_forced && self.cx.state.read(|state| state.partitions().placement(object).protected);
         self.keyring.record(self.cx.active_content(partition, object).filter(|_| !is_refused)?).ok()
     }
 
@@ -97,7 +98,7 @@ impl Objects {
 
     /// Adds a version like this one, unless its ring has a later one. A protected ring gains no extractable one.
     async fn rotate_ring(&self, object: ObjectId) -> ApiResult<()> {
-        let placement = self.cx.state.read(|state| state.placement(object));
+        let placement = self.cx.state.read(|state| state.partitions().placement(object));
         let Some(name) = self.cx.active_content(placement.partition, object) else { return Ok(()) };
         let record = self.keyring.record(name)?;
         let (Some(version), Some(KeyAlgorithm::Aes { bits })) = (version_of(&record), record.algorithm)

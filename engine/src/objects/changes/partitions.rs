@@ -21,7 +21,7 @@ impl Objects {
         else {
             return Ok(None);
         };
-        let id_of = |name| self.cx.state.read(|state| state.partition_named(name).ok().map(|(id, _)| id));
+        let id_of = |name| self.cx.state.read(|state| state.partitions().named(name).ok().map(|(id, _)| id));
         let objects =
             &change.objects()[..change.objects().len().min(limits::OBJECTS_PER_PARTITION_CHANGE_MAX)];
         let to = match (change, id_of(from)) {
@@ -37,8 +37,10 @@ impl Objects {
         if self.cx.state.read(|state| state.request(id.request).is_some()) {
             return Ok(None);
         }
-        let [from, to] =
-            self.cx.state.read(|state| [from, to].map(|name| state.partition_named(name).map(|(id, _)| id)));
+        let [from, to] = self
+            .cx
+            .state
+            .read(|state| [from, to].map(|name| state.partitions().named(name).map(|(id, _)| id)));
         let missing = |rejection: PartitionRejection| rejection_failure(&rejection.into());
         let (from, permit) = (from.map_err(missing)?, self.permits.of_operator(to.map_err(missing)?)?);
         for object in objects {

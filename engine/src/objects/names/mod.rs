@@ -128,7 +128,7 @@ impl Names {
         let before = |id: ObjectId| id.0.checked_sub(1).map(ObjectId);
         self.cx.state.read(|state| {
             let (mut found, mut after) = (Vec::new(), None);
-            while let Some(protected) = state.protected_after(partition, after).next()
+            while let Some(protected) = state.partitions().protected_after(partition, after).next()
                 && let Some(next) =
                     self.index.search(template, true, before(protected), 1, |_| true).objects.pop()
             {
@@ -224,7 +224,7 @@ impl Names {
             _ => {}
         }
         let pinned = self.cx.consensus.pin_applied();
-        let kept = pinned.state.kept_after(None);
+        let kept = pinned.state.deleted().kept_after(None);
         Ok(kept
             .filter(|row| row.partition == partition && row.class == ObjectClass::SecretKey)
             .filter_map(|row| version_of(&self.keyring.record(row.content).ok()?))

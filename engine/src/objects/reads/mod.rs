@@ -78,11 +78,16 @@ impl Reads {
             && (self.serving.check_may_answer().is_ok() || self.quorum.catch_up(limits::FIND_WAIT).await);
         let mut partitions: Vec<GrantedPartition> = self.cx.state.read(|state| {
             let roles = match permit.is_operator() {
-                true => state.partitions().map(|(id, _)| (id, ClientRole::Officer)).collect(),
-                false => state.grants().of(permit.who()),
+                true => state.partitions().iter().map(|(id, _)| (id, ClientRole::Officer)).collect(),
+                false => state.partitions().grants().of(permit.who()),
             };
             let granted = |(id, role)| {
-                Some(GrantedPartition { id, name: state.partition(id)?.name.clone(), role, token: None })
+                Some(GrantedPartition {
+                    id,
+                    name: state.partitions().get(id)?.name.clone(),
+                    role,
+                    token: None,
+                })
             };
             roles.into_iter().filter_map(granted).collect()
         });
@@ -101,7 +106,7 @@ impl Reads {
     pub(super) async fn list_protected(&self, permit: &Permit<'_>, after: Option<ObjectId>) -> SlotAnswer {
         self.quorum.catch_up(limits::FIND_WAIT).await;
         self.cx.state.read(|state| {
-            let mut protected = state.protected_after(permit.partition(), after);
+            let mut protected = state.partitions().protected_after(permit.partition(), after);
             let objects = protected.by_ref().take(limits::FOUND_MAX).collect();
             SlotAnswer::Found { objects, more: protected.next().is_some() }
         })
@@ -217,8 +222,10 @@ impl Reads {
         if objects.len() > limits::READ_AHEAD_MAX {
             return Err(ApiError::new(FailureKind::BadRequest, "too many objects are named in one request"));
         }
-        let setting =
-            self.cx.state.read(|state| state.is_locked().then(|| state.refuses_unlocked_keys(partition)));
+        let setting = self
+            .cx
+            .state
+            .read(|state| state.is_locked().then(|| state.partitions().refuses_unlocked_keys(partition)));
         let Some(refuses_unlocked) = setting else { return Ok(SlotAnswer::Locks(None)) };
         let mut locks = KeyLocks { refuses_unlocked, keys: [].into() };
         for name in objects.iter().filter_map(|object| self.cx.active_content(partition, *object)) {
@@ -241,7 +248,7 @@ impl Reads {
         self.quorum.catch_up(limits::FIND_WAIT).await;
         let pinned = self.cx.consensus.pin_applied();
         let (mut objects, mut bytes) = (Vec::new(), 0);
-        for row in pinned.state.kept_after(after).filter(|row| row.partition == partition) {
+        for row in pinned.state.deleted().kept_after(after).filter(|row| row.partition == partition) {
             if bytes >= KEPT_PAGE_BYTES {
                 return Ok(SlotAnswer::Deleted { objects, more: true });
             }
@@ -250,7 +257,7 @@ impl Reads {
             // The time may have begun late. The timer steps rarely, so the date from it is used only if it is clearly later.
             let step = 2 * limits::KEPT_AGING_INTERVAL.as_millis() as u64;
             let slack = if row.awaits_finality.is_some() { step.min(row.keep_ms / 2) } else { step };
-            let left = pinned.state.kept_for_ms(row).saturating_sub(slack);
+            let left = pinned.state.deleted().kept_for_ms(row).saturating_sub(slack);
             let by_timer = if left > 0 { self.cx.clock.unix().0.saturating_add(left) } else { 0 };
             let until = UnixMillis(row.deleted.0.saturating_add(row.keep_ms).max(by_timer));
             let listed = DeletedObject {

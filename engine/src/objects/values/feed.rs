@@ -117,7 +117,7 @@ impl Values {
                 debug!(%failure, "the index of values is incomplete");
             }
         }
-        view.history.expire(self.cx.clock.now(), |id| state.partition(id).is_some());
+        view.history.expire(self.cx.clock.now(), |id| state.partitions().get(id).is_some());
     }
 
     /// Builds the index after a start or a snapshot, and records changes although no request asks for them.
@@ -160,7 +160,7 @@ impl Values {
 
     fn build_view(&self, state: &State) -> Result<View, NewGeneration> {
         let mut view = View::default();
-        for (partition, _) in state.partitions() {
+        for (partition, _) in state.partitions().iter() {
             view.history.begin_after(partition, state.revisions().last_change_besides_puts(partition));
         }
         let data = state.objects().filter(|(_, row)| !row.class.is_resident());

@@ -12,12 +12,7 @@ use keyraft_core::limits::OLD_CLIENT_KEYS_MAX;
 impl State {
     /// True if this TLS key is listed for the client. Its overlap may have ended.
     pub(crate) fn lists_client_key(&self, name: &ApplicationName, tls: Fingerprint) -> bool {
-        self.applications.has(name, tls) || self.old_keys_of(name).contains(&tls)
-    }
-
-    /// The TLS keys that are listed for a client beside its newest one.
-    pub fn old_keys_of(&self, name: &ApplicationName) -> &[Fingerprint] {
-        self.clients.old_keys.get(name).map_or(&[], |old| &old.valid)
+        self.applications.has(name, tls) || self.clients.old_keys_of(name).contains(&tls)
     }
 
     /// The TLS key with which a client was added. It tells the client from earlier and later ones of its name.
@@ -35,7 +30,7 @@ impl State {
     ) -> Result<(), Rejection> {
         match purpose {
             Certification::AddClient { partition, role, host_config } => {
-                let (partition, _) = self.partition_named(&partition)?;
+                let (partition, _) = self.partitions.named(&partition)?;
                 self.add_granted_client(index, name, tls, (partition, role), host_config)
             }
             Certification::ReplaceClient { keep_old } => self.replace_client_key(name, tls, keep_old),
@@ -67,12 +62,12 @@ impl State {
         let client = Principal::of_application(&name);
         if self.applications.contains(&name) {
             let is_repeated = self.applications.has(&name, tls)
-                && self.grants().of(&client) == [(partition, role)]
+                && self.partitions.grants().of(&client) == [(partition, role)]
                 && self.access.binding(&name) == host_config.as_ref();
             return if is_repeated { Ok(()) } else { Err(Rejection::ClientExists(name)) };
         }
         // A copy, because a rejected change must leave no part behind.
-        let mut grants = self.grants().clone();
+        let mut grants = self.partitions.grants().clone();
         grants.set(index, client.clone(), PartitionId::DEFAULT, None)?;
         grants.set(index, client, partition, Some(role))?;
         self.add_client(name, tls, host_config)?;
@@ -157,15 +152,15 @@ mod tests {
     fn client_is_added_with_its_only_grant_and_no_duplicate_undoes_a_revocation() {
         let (state, web) = &mut group();
         assert!(!manage(state, add("none", None)) && !manage(state, add("ca", Some("none"))));
-        assert_eq!((state.applications().all().count(), state.grants().clients().count()), (0, 0));
+        assert_eq!((state.applications().all().count(), state.partitions.grants().clients().count()), (0, 0));
         let first = command(state.applied().0, add("ca", None));
         apply(state, first.clone());
-        assert_eq!(state.grants().of(web), [(PartitionId(1), ClientRole::User)]);
+        assert_eq!(state.partitions.grants().of(web), [(PartitionId(1), ClientRole::User)]);
         assert!(manage(state, add("ca", None)) && !manage(state, add("default", None)));
 
         assert!(manage(state, ManagementChange::Partition(name("ca"), PartitionChange::Revoke(web.clone()))));
         apply(state, first.clone());
-        assert!(!manage(state, add("ca", None)) && state.grants().of(web).is_empty());
+        assert!(!manage(state, add("ca", None)) && state.partitions.grants().of(web).is_empty());
         apply(state, Command::RemoveClient { name: name("web") });
         apply(state, first);
         assert!(!state.lists_client_key(&name("web"), key(1)));
@@ -194,7 +189,7 @@ mod tests {
         }
         assert!((6..20).all(|number| manage(state, replace(number, true))));
         assert_eq!(accepted(state).len(), 1 + OLD_CLIENT_KEYS_MAX);
-        assert_eq!(state.grants().of(web), [(PartitionId(1), ClientRole::User)]);
+        assert_eq!(state.partitions.grants().of(web), [(PartitionId(1), ClientRole::User)]);
         assert_eq!(state.access().login_method(web), method);
 
         apply(state, Command::RemoveClient { name: name("web") });

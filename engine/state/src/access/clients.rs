@@ -16,9 +16,9 @@ use keyraft_core::limits::CLIENT_SUBJECT_MAX_BYTES;
 
 /// What the group knows about its clients beside their newest TLS keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Clients {
-    pub details: OrdMap<ApplicationName, ClientDetails>,
-    pub old_keys: OrdMap<ApplicationName, OldKeys>,
+pub struct Clients {
+    pub(crate) details: OrdMap<ApplicationName, ClientDetails>,
+    pub(crate) old_keys: OrdMap<ApplicationName, OldKeys>,
 }
 
 /// A time at which a certificate of a client ends.
@@ -39,21 +39,21 @@ pub enum ClientExpiryKind {
     OverlapUnused,
 }
 
-impl State {
+impl Clients {
     /// The protection of the keys that a client creates by KMIP. None if an early release has added it, and
     /// this was never set.
     pub fn key_defaults(&self, client: &ApplicationName) -> Option<KeyDefaults> {
-        self.clients.details.get(client)?.keys
+        self.details.get(client)?.keys
     }
 
     /// The clients that have a record, by name.
-    pub fn client_details(&self) -> impl Iterator<Item = (&ApplicationName, &ClientDetails)> {
-        self.clients.details.iter()
+    pub fn details(&self) -> impl Iterator<Item = (&ApplicationName, &ClientDetails)> {
+        self.details.iter()
     }
 
     /// The ends of the certificates that nothing renews by itself, and of overlaps.
-    pub fn client_expiries(&self, now: UnixMillis) -> Vec<ClientExpiry> {
-        let rows = self.client_details().flat_map(|(client, details)| {
+    pub fn expiries(&self, now: UnixMillis) -> Vec<ClientExpiry> {
+        let rows = self.details().flat_map(|(client, details)| {
             let row = |kind| move |at| ClientExpiry { client: client.clone(), at, kind };
             let overlap = details
                 .end_of_key_in_use()
@@ -62,6 +62,21 @@ impl State {
             [details.expires().map(row(ClientExpiryKind::Certificate)), overlap]
         });
         rows.flatten().collect()
+    }
+
+    /// The TLS keys that are listed for a client beside its newest one.
+    pub fn old_keys_of(&self, name: &ApplicationName) -> &[Fingerprint] {
+        self.old_keys.get(name).map_or(&[], |old| &old.valid)
+    }
+
+    fn details_mut(&mut self, name: &ApplicationName) -> &mut ClientDetails {
+        self.details.entry(name.clone()).or_default()
+    }
+}
+
+impl State {
+    pub fn clients(&self) -> &Clients {
+        &self.clients
     }
 
     /// True if the client may connect with this TLS key now.
@@ -99,7 +114,7 @@ impl State {
             self.record_admission(Principal::of_application(&name));
         }
         if is_new && self.follows(Rule::ClientRecords) {
-            self.details_mut(&name).keys = Some(KeyDefaults::Protected);
+            self.clients.details_mut(&name).keys = Some(KeyDefaults::Protected);
         }
         Ok(effects)
     }
@@ -132,16 +147,16 @@ impl State {
                 // A copy, because a rejected client must leave no partition behind.
                 let mut next = self.clone();
                 next.add_new_client(index, &name, certificate.tls, new)?;
-                next.details_mut(&name).certificate = Some(certificate);
+                next.clients.details_mut(&name).certificate = Some(certificate);
                 *self = next;
             }
             _ if !self.applications.contains(&name) => return Err(Rejection::NoSuchClient(name)),
             ClientChange::Renew(certificate, end) => self.renew_client(&name, certificate, end)?,
-            ClientChange::SetKeys(keys) => self.details_mut(&name).keys = Some(keys),
+            ClientChange::SetKeys(keys) => self.clients.details_mut(&name).keys = Some(keys),
             ClientChange::Connected(certificate) => self.record_connection(&name, certificate),
         }
         if self.applications.key_of(&name) != key_before {
-            self.details_mut(&name).key_changed = index;
+            self.clients.details_mut(&name).key_changed = index;
         }
         Ok(())
     }
@@ -173,14 +188,14 @@ impl State {
         let partition = new.partition.as_ref().unwrap_or(name);
         if self.applications.contains(name) {
             // A repeated command succeeds, but must not undo a later `client set`.
-            if self.key_defaults(name) != Some(new.keys)
+            if self.clients.key_defaults(name) != Some(new.keys)
                 || self.access.login_method(&Principal::of_application(name)) != new.login
-                || self.partition_named(partition).is_err()
+                || self.partitions.named(partition).is_err()
             {
                 return Err(Rejection::ClientExists(name.clone()));
             }
         } else if new.partition.is_none() {
-            if self.partition_named(name).is_ok() {
+            if self.partitions.named(name).is_ok() {
                 return Err(ManagementRejection::PartitionInUse(name.clone()).into());
             }
             self.change_partition(
@@ -189,9 +204,9 @@ impl State {
                 PartitionChange::Create(PartitionSettings::default()),
             )?;
         }
-        let (partition, _) = self.partition_named(partition)?;
+        let (partition, _) = self.partitions.named(partition)?;
         self.add_granted_client(index, name.clone(), tls, (partition, new.role), new.host_config)?;
-        self.details_mut(name).keys = Some(new.keys);
+        self.clients.details_mut(name).keys = Some(new.keys);
         self.set_login_method(name.clone(), new.login)
     }
 
@@ -225,14 +240,10 @@ impl State {
             return;
         }
         let is_newest = self.applications.has(name, presented.tls);
-        let details = self.details_mut(name);
+        let details = self.clients.details_mut(name);
         details.connected_with = Some(presented.tls);
         details.certificate.take_if(|known| is_newest && known.tls != presented.tls);
         let certificate = details.certificate.get_or_insert(presented);
         certificate.used_by = certificate.used_by.max(CertificateUse::Both);
-    }
-
-    fn details_mut(&mut self, name: &ApplicationName) -> &mut ClientDetails {
-        self.clients.details.entry(name.clone()).or_default()
     }
 }

@@ -45,7 +45,7 @@ impl State {
     }
 
     pub(crate) fn remove_client(&mut self, name: ApplicationName) -> Applied {
-        let keys = [self.applications.key_of(&name).as_slice(), self.old_keys_of(&name)].concat();
+        let keys = [self.applications.key_of(&name).as_slice(), self.clients.old_keys_of(&name)].concat();
         self.applications.remove(name.clone())?;
         self.retire_tls_keys(keys);
         // A later client with this name must not inherit its permissions.

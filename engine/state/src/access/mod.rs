@@ -76,7 +76,12 @@ pub(crate) struct Admissions(#[serde(deserialize_with = "shared::map")] OrdMap<P
 impl State {
     /// The entry since which a caller has had access to a partition without a break. 0 if it has always had it.
     pub fn access_since(&self, who: &Principal, partition: PartitionId) -> LogIndex {
-        self.admissions.0.get(who).copied().unwrap_or_default().max(self.grants().since(who, partition))
+        self.admissions
+            .0
+            .get(who)
+            .copied()
+            .unwrap_or_default()
+            .max(self.partitions.grants().since(who, partition))
     }
 
     pub(crate) fn record_admission(&mut self, who: Principal) {

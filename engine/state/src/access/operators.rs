@@ -44,7 +44,7 @@ impl State {
             None => OperatorScope::Group,
             Some(OperatorLimit::Backups) => return Ok(OperatorRole::BackupOnly),
             Some(OperatorLimit::Partitions(ids)) => OperatorScope::Partitions(
-                ids.iter().filter_map(|id| Some(self.partition(*id)?.name.clone())).collect(),
+                ids.iter().filter_map(|id| Some(self.partitions.get(*id)?.name.clone())).collect(),
             ),
         };
         Ok(if self.is_read_only_operator(name) {
@@ -106,7 +106,7 @@ impl State {
             self.retire_tls_keys(previous);
             match may_invite {
                 true => self.revoke_what_was_prepared_by(&name),
-                false => self.drop_requests_of(&Principal::of_operator(&name)),
+                false => self.approvals_mut().drop_requests_of(&Principal::of_operator(&name)),
             }
         }
         Ok(())
@@ -134,7 +134,7 @@ impl State {
 
     pub(crate) fn remove_operator(&mut self, name: Name) -> Result<(), Rejection> {
         self.operator_role(&name)?;
-        self.remove_approver(&name)?;
+        self.approvals_mut().remove_approver(&name)?;
         self.access.read_only_operators.remove(&name);
         let revoked = self.access.operators.remove(&name);
         self.retire_tls_keys(revoked);
@@ -148,7 +148,7 @@ impl State {
     /// The operator, or a thief of its key, may have created an invitation, and could use it to return as a member.
     fn revoke_what_was_prepared_by(&mut self, name: &Name) {
         self.invites.clear();
-        self.drop_requests_of(&Principal::of_operator(name));
+        self.approvals_mut().drop_requests_of(&Principal::of_operator(name));
     }
 
     fn limit_of(&self, scope: &OperatorScope) -> Result<Option<OperatorLimit>, Rejection> {
@@ -158,7 +158,7 @@ impl State {
                 "an operator is limited to 1 to {OPERATOR_PARTITIONS_MAX} partitions"
             )));
         }
-        let ids = names.iter().map(|name| self.partition_named(name).map(|(id, _)| id));
+        let ids = names.iter().map(|name| self.partitions.named(name).map(|(id, _)| id));
         Ok(Some(OperatorLimit::Partitions(ids.collect::<Result<_, _>>()?)))
     }
 

@@ -37,7 +37,7 @@ impl State {
             let record = ClientRecord {
                 details: self.clients.details.get(name).cloned().unwrap_or_default(),
                 origin: self.origins.0.get(name).cloned().unwrap_or_default(),
-                old_keys: self.old_keys_of(name).to_vec(),
+                old_keys: self.clients.old_keys_of(name).to_vec(),
             };
             (name.clone(), record)
         })

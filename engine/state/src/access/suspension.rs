@@ -27,7 +27,7 @@ pub(crate) struct Suspension {
 
 impl State {
     pub(crate) fn suspend_clients(&mut self) {
-        let keys = |name, newest| self.old_keys_of(name).iter().copied().chain([newest]).collect();
+        let keys = |name, newest| self.clients.old_keys_of(name).iter().copied().chain([newest]).collect();
         self.suspension = Arc::new(Suspension {
             applications: self
                 .applications

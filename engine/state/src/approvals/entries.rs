@@ -23,7 +23,7 @@ impl State {
 
     /// The same, with the step that the command uses up if it succeeds.
     pub(crate) fn approved_step(&self, command: &Command) -> Result<Option<StepId>, Rejection> {
-        if self.approval_rules().active.is_empty() {
+        if self.approvals.rules().active.is_empty() {
             return Ok(None);
         }
         let Some(action) = self.action_of(command).filter(|action| self.needs_approval(action)) else {
@@ -58,7 +58,7 @@ impl State {
             Authorship::Checked(author) => (author.partition, author.who.is_operator()),
             Authorship::Unchecked(_) => (PartitionId::DEFAULT, true),
         };
-        Some((self.partition(partition)?.name.clone(), is_operator))
+        Some((self.partitions.get(partition)?.name.clone(), is_operator))
     }
 
     fn action_of(&self, command: &Command) -> Option<A> {

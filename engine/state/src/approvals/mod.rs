@@ -30,7 +30,7 @@ use std::sync::Arc;
 const APPROVAL_REQUESTS_MAX: usize = 1024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Approvals {
+pub struct Approvals {
     rules: ApprovalRules,
     open: BTreeMap<ApprovalId, OpenRequest>,
     last: ApprovalId,
@@ -56,21 +56,56 @@ enum Progress {
 /// A request, and the position of one of its steps.
 pub(crate) type StepId = (ApprovalId, usize);
 
+impl Approvals {
+    /// True if a request is still stored after its time.
+    pub fn has_expired(&self, now: UnixMillis) -> bool {
+        self.open.values().any(|open| open.request.expires <= now)
+    }
+
+    fn steps(&self) -> impl Iterator<Item = (StepId, &OpenRequest, &ApprovalStep, Progress)> {
+        self.open.iter().flat_map(|(id, open)| {
+            let steps = open.request.steps.iter().zip(&open.progress).enumerate();
+            steps.map(move |(at, (step, progress))| ((*id, at), open, step, *progress))
+        })
+    }
+
+    fn set_progress(&mut self, (id, at): StepId, progress: Progress) {
+        let all = &mut self.open;
+        all.entry(id).and_modify(|open| open.progress[at] = progress);
+        all.retain(|_, open| open.progress.iter().any(|step| *step != Progress::Done));
+    }
+
+    pub(crate) fn use_up(&mut self, step: StepId) {
+        if !mutant::is_on(Mutant::ReuseApproval) {
+            self.set_progress(step, Progress::Done);
+        }
+    }
+
+    /// For a new epoch: they may have run in the part of the history that is lost.
+    pub(crate) fn drop_requests(&mut self) {
+        self.open.clear();
+    }
+
+    /// The next holder of an operator's name must not inherit them.
+    pub(crate) fn drop_requests_of(&mut self, requester: &Principal) {
+        self.open.retain(|_, open| open.request.requester != *requester);
+    }
+}
+
 impl State {
+    pub fn approvals(&self) -> &Approvals {
+        &self.approvals
+    }
+
     /// The first request after this one that has not expired.
     pub fn approval_after(&self, last: ApprovalId, now: UnixMillis) -> Option<ApprovalStatus> {
         let mut later = self.approvals.open.range(last..).filter(|(id, _)| **id != last);
         later.find(|(_, open)| open.request.expires > now).map(|(_, open)| self.status_of(open))
     }
 
-    /// True if a request is still stored after its time.
-    pub fn has_expired_approval(&self, now: UnixMillis) -> bool {
-        self.approvals.open.values().any(|open| open.request.expires <= now)
-    }
-
     /// The request in which this action of a requester still waits for approvers.
     pub fn awaited_approval(&self, requester: &Principal, action: &GuardedAction) -> Option<ApprovalId> {
-        self.steps().find_map(|((id, _), open, step, _)| {
+        self.approvals.steps().find_map(|((id, _), open, step, _)| {
             (open.request.requester == *requester
                 && step.action == *action
                 && !self.status_of(open).is_approved())
@@ -83,7 +118,7 @@ impl State {
         if !self.supports(Feature::ClientOrigins) || self.applications.contains(client) {
             return None;
         }
-        let additions = self.steps().filter_map(|(_, _, step, _)| match &step.action {
+        let additions = self.approvals.steps().filter_map(|(_, _, step, _)| match &step.action {
             GuardedAction::AddClient(name, key, new) if name == client => Some((*key, new)),
             _ => None,
         });
@@ -107,7 +142,7 @@ impl State {
         self.recovery_keys().iter().map(|key| Fingerprint::of(key)).collect()
     }
 
-    fn approvals_mut(&mut self) -> &mut Approvals {
+    pub(crate) fn approvals_mut(&mut self) -> &mut Approvals {
         Arc::make_mut(&mut self.approvals)
     }
 
@@ -124,7 +159,7 @@ impl State {
             ApprovalChange::Finish(id, step) => {
                 let begun = self.find_begun(|request, begun| request.id == id && *begun == step);
                 begun
-                    .map(|begun| self.use_up(begun))
+                    .map(|begun| self.approvals_mut().use_up(begun))
                     .map(|()| id)
                     .ok_or(ApprovalRejection::NotOpen(id).into())
             }
@@ -134,30 +169,11 @@ impl State {
         Ok(Effects { outcome: CommandResult::Approval(status), ..Effects::default() })
     }
 
-    fn steps(&self) -> impl Iterator<Item = (StepId, &OpenRequest, &ApprovalStep, Progress)> {
-        self.approvals.open.iter().flat_map(|(id, open)| {
-            let steps = open.request.steps.iter().zip(&open.progress).enumerate();
-            steps.map(move |(at, (step, progress))| ((*id, at), open, step, *progress))
-        })
-    }
-
     fn find_begun(&self, wanted: impl Fn(&ApprovalRequest, &ApprovalStep) -> bool) -> Option<StepId> {
-        self.steps().find_map(|(id, open, step, progress)| {
+        self.approvals.steps().find_map(|(id, open, step, progress)| {
             (progress == Progress::Begun && wanted(&open.request, step) && self.status_of(open).is_approved())
                 .then_some(id)
         })
-    }
-
-    fn set_progress(&mut self, (id, at): StepId, progress: Progress) {
-        let all = &mut self.approvals_mut().open;
-        all.entry(id).and_modify(|open| open.progress[at] = progress);
-        all.retain(|_, open| open.progress.iter().any(|step| *step != Progress::Done));
-    }
-
-    pub(crate) fn use_up(&mut self, step: StepId) {
-        if !mutant::is_on(Mutant::ReuseApproval) {
-            self.set_progress(step, Progress::Done);
-        }
     }
 
     fn begin_step(
@@ -172,7 +188,7 @@ impl State {
             return Err(malformed("the requester is suspended"));
         }
         self.check_possible(&step.action)?;
-        let known = self.steps().find_map(|(id, open, known, progress)| {
+        let known = self.approvals.steps().find_map(|(id, open, known, progress)| {
             (open.request.requester == requester && *known == step && progress != Progress::Done)
                 .then_some(id)
         });
@@ -185,9 +201,9 @@ impl State {
             if let Some(other) =
                 self.find_begun(|_, other| other.action == step.action && step.action.has_entry())
             {
-                self.set_progress(other, Progress::Waiting);
+                self.approvals_mut().set_progress(other, Progress::Waiting);
             }
-            self.set_progress(id, Progress::Begun);
+            self.approvals_mut().set_progress(id, Progress::Begun);
         }
         Ok(id.0)
     }
@@ -206,7 +222,7 @@ impl State {
             | A::Modify(name, _)
             | A::Use(name, _)
             | A::SetPin(name, _) => {
-                let (partition, _) = self.partition_named(&name)?;
+                let (partition, _) = self.partitions.named(&name)?;
                 require(&|object| self.content_in(partition, object).is_some())
             }
             A::Copy(..) => require(&|object| self.object(object).is_some()),
@@ -310,24 +326,14 @@ impl State {
         Ok(())
     }
 
-    /// For a new epoch: they may have run in the part of the history that is lost.
-    pub(crate) fn drop_approval_requests(&mut self) {
-        self.approvals_mut().open.clear();
-    }
-
     /// Drops an operator's requests and approvals, and the requests that were to end an earlier suspension of it.
     pub(crate) fn drop_approvals_of_suspended(&mut self, name: &Name) {
-        self.drop_requests_of(&Principal::of_operator(name));
+        self.approvals_mut().drop_requests_of(&Principal::of_operator(name));
         let key = self.access.operators().find(|(listed, _)| *listed == name).map(|(_, key)| key);
         let resume = GuardedAction::ResumeOperator(name.clone());
         self.approvals_mut().open.retain(|_, open| {
             open.signers.retain(|signer| Some(*signer) != key);
             open.request.steps.iter().all(|step| step.action != resume)
         });
-    }
-
-    /// The next holder of an operator's name must not inherit them.
-    pub(crate) fn drop_requests_of(&mut self, requester: &Principal) {
-        self.approvals_mut().open.retain(|_, open| open.request.requester != *requester);
     }
 }

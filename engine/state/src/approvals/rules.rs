@@ -18,11 +18,34 @@ const APPROVERS_MAX: usize = 16;
 
 type Rule<'a> = (&'a RuleScope, &'a ApprovalRule);
 
-impl State {
-    pub fn approval_rules(&self) -> &ApprovalRules {
-        &self.approvals.rules
+impl Approvals {
+    pub fn rules(&self) -> &ApprovalRules {
+        &self.rules
     }
 
+    fn rule(&self, scope: &RuleScope) -> Option<Rule<'_>> {
+        self.rules.active.get_key_value(scope)
+    }
+
+    fn rule_named(&self, partition: &Name) -> Option<Rule<'_>> {
+        self.rule(&RuleScope::Partition(partition.clone())).or_else(|| self.rule(&RuleScope::Group))
+    }
+
+    /// Takes an operator out of all rules, unless one of them could then never be satisfied.
+    pub(crate) fn remove_approver(&mut self, name: &Name) -> Result<(), Rejection> {
+        let rules = &mut self.rules.active;
+        let needs_all = |rule: &ApprovalRule| rule.operators.len() <= rule.required.into();
+        if let Some((scope, _)) =
+            rules.iter().find(|(_, rule)| rule.operators.contains(name) && needs_all(rule))
+        {
+            return Err(ApprovalRejection::LastApprovers(name.clone(), scope.clone()).into());
+        }
+        rules.values_mut().for_each(|rule| _ = rule.operators.remove(name));
+        Ok(())
+    }
+}
+
+impl State {
     /// True if a rule holds for this partition.
     pub fn is_guarded(&self, partition: PartitionId) -> bool {
         !self.approvals.rules.active.is_empty() && self.rule_in(partition).is_some()
@@ -49,23 +72,15 @@ impl State {
         })
     }
 
-    fn rule(&self, scope: &RuleScope) -> Option<Rule<'_>> {
-        self.approvals.rules.active.get_key_value(scope)
-    }
-
-    fn rule_named(&self, partition: &Name) -> Option<Rule<'_>> {
-        self.rule(&RuleScope::Partition(partition.clone())).or_else(|| self.rule(&RuleScope::Group))
-    }
-
     fn rule_in(&self, partition: PartitionId) -> Option<Rule<'_>> {
-        self.rule_named(&self.partition(partition)?.name)
+        self.approvals.rule_named(&self.partitions.get(partition)?.name)
     }
 
     pub(super) fn rules_for(&self, action: &GuardedAction) -> BTreeMap<&RuleScope, &ApprovalRule> {
         use GuardedAction as A;
         let all = || self.approvals.rules.active.iter();
         // A new member or recovery key gets the keys of all partitions. Without a rule for the group, each has a say.
-        let has_group_rule = self.rule(&RuleScope::Group).is_some();
+        let has_group_rule = self.approvals.rule(&RuleScope::Group).is_some();
         let of_group = all().filter(|(scope, _)| !has_group_rule || **scope == RuleScope::Group);
         match action {
             A::Delete(name, _)
@@ -73,18 +88,20 @@ impl State {
             | A::Modify(name, _)
             | A::Use(name, _)
             | A::SetPin(name, _)
-            | A::Partition(name, _) => BTreeMap::from_iter(self.rule_named(name)),
-            A::Copy(objects, _) if objects.iter().all(|id| self.object(*id).is_some()) => {
-                objects.iter().filter_map(|id| self.rule_in(self.placement(*id).partition)).collect()
-            }
+            | A::Partition(name, _) => BTreeMap::from_iter(self.approvals.rule_named(name)),
+            A::Copy(objects, _) if objects.iter().all(|id| self.object(*id).is_some()) => objects
+                .iter()
+                .filter_map(|id| self.rule_in(self.partitions.placement(*id).partition))
+                .collect(),
             A::AddClient(name, _, new) => {
-                BTreeMap::from_iter(self.rule_named(new.partition.as_ref().unwrap_or(name)))
+                BTreeMap::from_iter(self.approvals.rule_named(new.partition.as_ref().unwrap_or(name)))
             }
             A::ReplaceClient(name, _) | A::LoginByCertificate(name) | A::ReadableKeys(name) => {
-                let grants = self.grants().of(&Principal::of_application(name));
+                let grants = self.partitions.grants().of(&Principal::of_application(name));
                 grants.into_iter().filter_map(|(partition, _)| self.rule_in(partition)).collect()
             }
             A::ResumeClients(Some(client)) => self
+                .partitions
                 .grants()
                 .of(client)
                 .into_iter()
@@ -94,8 +111,8 @@ impl State {
             A::ReplaceOperator(name, _) | A::RemoveOperator(name) | A::ResumeOperator(name) => {
                 of_group.chain(all().filter(|(_, rule)| rule.operators.contains(name))).collect()
             }
-            A::SetRule(scope, _) if self.rule(scope).is_some() => {
-                self.rule(scope).into_iter().chain(self.rule(&RuleScope::Group)).collect()
+            A::SetRule(scope, _) if self.approvals.rule(scope).is_some() => {
+                self.approvals.rule(scope).into_iter().chain(self.approvals.rule(&RuleScope::Group)).collect()
             }
             A::SetRule(..)
             | A::Copy(..)
@@ -130,7 +147,7 @@ impl State {
             A::LoginByCertificate(name) => {
                 self.access.certificate_logins.contains(&Principal::of_application(name))
             }
-            A::ReadableKeys(name) => self.key_defaults(name) == Some(KeyDefaults::Readable),
+            A::ReadableKeys(name) => self.clients.key_defaults(name) == Some(KeyDefaults::Readable),
             A::SetRule(scope, rule) => self.approvals.rules.active.get(scope) == rule.as_ref(),
             A::SetOption(option) => {
                 let mut options = self.options;
@@ -138,15 +155,15 @@ impl State {
                 options == self.options
             }
             // `partition create` sets the first PINs.
-            A::SetPin(name, role) => self.partition_named(name).is_ok_and(|(id, _)| {
-                let is_granted =
-                    id.is_default() || self.grants().clients().any(|who| self.role_in(who, id).is_some());
+            A::SetPin(name, role) => self.partitions.named(name).is_ok_and(|(id, _)| {
+                let is_granted = id.is_default()
+                    || self.partitions.grants().clients().any(|who| self.role_in(who, id).is_some());
                 !is_granted
-                    && self.partition_usage(id).objects + self.kept_usage(id).objects == 0
+                    && self.partition_usage(id).objects + self.deleted.kept_usage(id).objects == 0
                     && self.pins_in(id).pin(*role).hash.is_none()
             }),
             A::Partition(name, change) => {
-                self.partition_named(name).is_ok_and(|(id, partition)| match change {
+                self.partitions.named(name).is_ok_and(|(id, partition)| match change {
                     PartitionChange::Grant(client, role) => self.role_in(client, id) >= Some(*role),
                     PartitionChange::Set(settings) => {
                         settings.keep_deleted_seconds >= Some(partition.keep_deleted_seconds)
@@ -165,10 +182,10 @@ impl State {
         rule: Option<ApprovalRule>,
     ) -> Result<(), Rejection> {
         if let RuleScope::Partition(name) = &scope {
-            self.partition_named(name)?;
+            self.partitions.named(name)?;
         }
         rule.iter().try_for_each(|rule| self.check_rule(&scope, rule))?;
-        if rule.is_some() && self.rule(&scope).is_none() {
+        if rule.is_some() && self.approvals.rule(&scope).is_none() {
             // Nobody has approved them.
             self.invites.clear();
         }
@@ -192,7 +209,7 @@ impl State {
         {
             return Err(malformed("a value of the rule is out of range: see 'keyraft approval set --help'"));
         }
-        if self.rule(scope).is_none() && self.approvals.rules.active.len() >= APPROVAL_RULES_MAX {
+        if self.approvals.rule(scope).is_none() && self.approvals.rules.active.len() >= APPROVAL_RULES_MAX {
             return Err(malformed("too many partitions have a rule of their own: set one for the group"));
         }
         if self.recovery_fingerprints().is_empty() {
@@ -206,19 +223,6 @@ impl State {
         let mut open = self.approvals.open.clone();
         open.retain(|_, open| !self.status_of(open).rules.is_empty());
         self.approvals_mut().open = open;
-    }
-
-    /// Takes an operator out of all rules, unless one of them could then never be satisfied.
-    pub(crate) fn remove_approver(&mut self, name: &Name) -> Result<(), Rejection> {
-        let rules = &mut self.approvals_mut().rules.active;
-        let needs_all = |rule: &ApprovalRule| rule.operators.len() <= rule.required.into();
-        if let Some((scope, _)) =
-            rules.iter().find(|(_, rule)| rule.operators.contains(name) && needs_all(rule))
-        {
-            return Err(ApprovalRejection::LastApprovers(name.clone(), scope.clone()).into());
-        }
-        rules.values_mut().for_each(|rule| _ = rule.operators.remove(name));
-        Ok(())
     }
 
     /// For a group that is restored with a recovery key that cannot sign. No operator's folder reaches it, so nobody could

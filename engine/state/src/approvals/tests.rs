@@ -295,7 +295,7 @@ fn begun_step_expires_too() {
     let mut it = Fixture::new(RuleScope::Group);
     it.approve(INVITE, "ann bob");
     it.now = LIFE_MS;
-    assert!(it.state.has_expired_approval(UnixMillis(it.now)));
+    assert!(it.state.approvals.has_expired(UnixMillis(it.now)));
     it.change(ApprovalChange::Expire).expect("is applied");
     assert!(!it.can_invite());
 }

@@ -24,7 +24,9 @@ impl State {
         let deleted = group.objects().map(|(id, _)| id);
         let deleted = deleted.filter(|id| in_group(*id).is_some() && self.existing(*id).is_none());
         let changed = own().filter(|id| {
-            let place = |state: &Self| (state.placement(*id).partition, state.placement(*id).protected);
+            let place = |state: &Self| {
+                (state.partitions.placement(*id).partition, state.partitions.placement(*id).protected)
+            };
             in_group(*id).zip(self.existing(*id)).is_some_and(|(theirs, ours)| {
                 // Both may have changed it, and then have the same version.
                 let is_rewritten = ours.content == theirs.content && ours.index != theirs.index;
@@ -50,7 +52,7 @@ impl State {
     }
 
     fn conflicting(&self, object: ObjectId, difference: ObjectDifference) -> Option<ConflictingObject> {
-        let partition = self.partition(self.placement(object).partition)?.name.clone();
+        let partition = self.partitions.get(self.partitions.placement(object).partition)?.name.clone();
         Some(ConflictingObject {
             difference,
             object,
@@ -73,10 +75,11 @@ impl State {
 
         let mut clients =
             BTreeSet::from_iter(group.applications.all().map(|(name, _)| Principal::of_application(name)));
-        clients.extend(group.grants().clients().chain(self.grants().clients()).cloned());
+        clients
+            .extend(group.partitions.grants().clients().chain(self.partitions.grants().clients()).cloned());
         clients.retain(|client| !self.is_removed_client(client));
-        for (id, partition) in group.partitions() {
-            let Ok((own_id, _)) = self.partition_named(&partition.name) else { continue };
+        for (id, partition) in group.partitions.iter() {
+            let Ok((own_id, _)) = self.partitions.named(&partition.name) else { continue };
             for client in &clients {
                 let role =
                     group.role_in(client, id).filter(|role| Some(*role) > self.role_in(client, own_id));

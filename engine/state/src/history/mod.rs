@@ -42,7 +42,7 @@ struct Mark {
 
 /// Empty while the group awaits its upgrade, and before the first entry of an epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct History {
+pub struct History {
     /// The first entry with a digest.
     first: LogIndex,
     /// The digest before that entry.
@@ -94,7 +94,38 @@ fn insert_bounded<V: Clone>(map: &mut OrdMap<LogIndex, V>, index: LogIndex, valu
     }
 }
 
+impl History {
+    /// True once the applied entries have a digest.
+    pub fn has_begun(&self) -> bool {
+        !self.digests.is_empty()
+    }
+
+    /// The digest with which the history begins. Only members and former members know it.
+    pub fn origin(&self) -> Option<HistoryDigest> {
+        self.origin
+    }
+
+    /// True if the primary of this term has yet to propose [`Command::MarkTerm`].
+    pub fn lacks_mark_of(&self, term: u64) -> bool {
+        self.has_begun() && self.marked_term != term
+    }
+
+    /// True if this state is known to have applied another entry at the index of this one.
+    pub fn has_applied_other_than(&self, entry: &Entry) -> bool {
+        let digest_at = |index: u64| self.digests.get(&LogIndex(index)).copied();
+        let index = entry.log_id.index;
+        let Some((own, previous)) = digest_at(index).zip(index.checked_sub(1).and_then(digest_at)) else {
+            return false;
+        };
+        digest_of(entry).is_ok_and(|entry| chain(previous, entry) != own)
+    }
+}
+
 impl State {
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
     /// Adds the entry that was just applied.
     ///
     /// # Errors
@@ -129,28 +160,18 @@ impl State {
     /// Stands for the entries before the first digest, so that members that had diverged before their upgrade are found.
     /// It has no texts, which releases word differently. The random ids of clients tell equal rows of objects apart.
     fn initial_digest(&self) -> Result<HistoryDigest, CodecError> {
-        let objects =
-            Vec::from_iter(self.objects().map(|(id, row)| (row.index, self.placement(id).protected)));
-        let access =
-            (&self.applications, &self.access.operators, self.grants(), Vec::from_iter(self.all_pins()));
+        let objects = Vec::from_iter(
+            self.objects().map(|(id, row)| (row.index, self.partitions.placement(id).protected)),
+        );
+        let access = (
+            &self.applications,
+            &self.access.operators,
+            self.partitions.grants(),
+            Vec::from_iter(self.all_pins()),
+        );
         let (members, partitions) = (Vec::from_iter(self.members.keys()), &self.partitions.all);
         let contents = Vec::from_iter(self.contents());
         digest_of(&(objects, contents, access, members, partitions, &self.smks, self.requests.clients()))
-    }
-
-    /// True once the applied entries have a digest.
-    pub fn has_history(&self) -> bool {
-        !self.history.digests.is_empty()
-    }
-
-    /// The digest with which the history begins. Only members and former members know it.
-    pub fn history_origin(&self) -> Option<HistoryDigest> {
-        self.history.origin
-    }
-
-    /// True if the primary of this term has yet to propose [`Command::MarkTerm`].
-    pub fn lacks_mark_of(&self, term: u64) -> bool {
-        self.has_history() && self.history.marked_term != term
     }
 
     pub fn position(&self) -> Position {
@@ -164,7 +185,7 @@ impl State {
         if other.index > self.applied {
             return Relation::Ahead;
         }
-        let had_history = self.has_history() && history.first <= other.index;
+        let had_history = self.history.has_begun() && history.first <= other.index;
         let is_equal = match other.digests {
             None => !had_history,
             Some((digest, last_mark)) => {
@@ -180,20 +201,10 @@ impl State {
     /// is ahead. A follower can be ahead of its leader, but only within the leader's term.
     pub fn is_ahead_in_other_term(&self, other: Position, term: u64) -> bool {
         let last_mark = |position: Position| position.digests.map(|(_, mark)| mark);
-        self.has_history()
+        self.history.has_begun()
             && self.history.marked_term == term
             && other.index > self.applied
             && last_mark(other) != last_mark(self.position())
-    }
-
-    /// True if this state is known to have applied another entry at the index of this one.
-    pub fn has_applied_other_than(&self, entry: &Entry) -> bool {
-        let digest_at = |index: u64| self.history.digests.get(&LogIndex(index)).copied();
-        let index = entry.log_id.index;
-        let Some((own, previous)) = digest_at(index).zip(index.checked_sub(1).and_then(digest_at)) else {
-            return false;
-        };
-        digest_of(entry).is_ok_and(|entry| chain(previous, entry) != own)
     }
 
     /// Below which id an object is the same in this state and in one with another history, and whether all higher ids were
@@ -271,9 +282,9 @@ pub(crate) mod tests {
         assert_eq!(one.relation_of(other.position()), Relation::Diverged);
         assert_eq!(one.relation_of(before.position()), Relation::Contained);
         assert_eq!(before.relation_of(one.position()), Relation::Ahead);
-        assert!(one.has_applied_other_than(&entry(&before, 1, weight(3))));
-        assert!(!one.has_applied_other_than(&entry(&before, 1, weight(2))));
-        assert!(!one.has_applied_other_than(&entry(&one, 1, weight(3))));
+        assert!(one.history.has_applied_other_than(&entry(&before, 1, weight(3))));
+        assert!(!one.history.has_applied_other_than(&entry(&before, 1, weight(2))));
+        assert!(!one.history.has_applied_other_than(&entry(&one, 1, weight(3))));
     }
 
     #[test]

@@ -63,7 +63,7 @@ impl State {
         row.serving_role = ServingRole::Active;
         row.rejoin_attempts = RejoinAttempts::default();
         row.index = applied;
-        next.members = OrdMap::unit(survivor, row);
+        next.members.0 = OrdMap::unit(survivor, row);
         if has_changed_mode {
             next.update_fips_exclusions(survivor);
         }
@@ -73,7 +73,7 @@ impl State {
         next.next_object += FORCED_GAP;
         next.reserved = OrdMap::new();
         next.invites = OrdMap::new();
-        next.drop_approval_requests();
+        next.approvals_mut().drop_requests();
         next.history = Default::default();
         // The entries of a restored group have other indexes. A survivor still has its files.
         if self.erasure != crate::Erasure::default() {
@@ -102,7 +102,7 @@ impl State {
     /// Gives the only member of a state that was just bootstrapped its former id, and adds finalized objects, which
     /// keep their ids and versions. No id below `next_member` and `next_object` is used again.
     pub fn carry_over(&mut self, member: MemberId, next_member: u64, next_object: u64, objects: Vec<Object>) {
-        self.members = self.members.values().map(|row| (member, row.clone())).collect();
+        self.members.0 = self.members.values().map(|row| (member, row.clone())).collect();
         self.rotation.confirmed.clear();
         self.record_admitted_generation(member);
         self.next_member = next_member;

@@ -112,7 +112,7 @@ impl State {
     /// What a command takes away if it succeeds. Like an overwritten value, a deleted one is none: reads of values are
     /// confirmed by a quorum unless their caller accepts an old answer.
     pub(crate) fn revocation_by(&self, command: &Command) -> Option<Revocation> {
-        let name = |id| Some(self.partition(id)?.name.clone());
+        let name = |id| Some(self.partitions.get(id)?.name.clone());
         match command {
             _ if !self.supports(Feature::Finality) => None,
             Command::ChangeObjects { author, change, .. } => {
@@ -149,7 +149,7 @@ impl State {
     fn revocation_by_operator(&self, change: &ManagementChange) -> Option<Revocation> {
         let changes_anything = match change {
             ManagementChange::Partition(name, PartitionChange::Grant(client, role)) => {
-                self.role_in(client, self.partition_named(name).ok()?.0) > Some(*role)
+                self.role_in(client, self.partitions.named(name).ok()?.0) > Some(*role)
             }
             ManagementChange::SetLogin { client, method } => {
                 self.access.login_method(&Principal::of_application(client)) != *method
@@ -187,7 +187,7 @@ impl State {
         });
         let first = lacking.values().min().copied();
         open.retain(|(index, _)| first.is_some_and(|first| *index >= first));
-        self.begin_keeping(first);
+        self.deleted.begin_keeping(first);
         Effects::default()
     }
 
@@ -280,7 +280,7 @@ impl State {
     pub fn retire_lost_machines(&mut self, before: &Self, is_from_backup: bool) {
         let finality = Arc::make_mut(&mut self.finality);
         *finality = Finality { removed: std::mem::take(&mut finality.removed), ..Finality::default() };
-        self.begin_keeping(None);
+        self.deleted.begin_keeping(None);
         for (member, row) in before.members() {
             let clients = (member, before.clients_of_machine(member));
             match self.member(member) {

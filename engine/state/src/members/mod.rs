@@ -27,6 +27,7 @@ use keyraft_core::domain::{InviteId, LogIndex, MemberId, MemberInfo};
 use keyraft_core::limits::{
     DOMAINS_MAX, INVITES_MAX, MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES, TEXT_MAX_BYTES, TOKEN_MECHANISMS_MAX,
 };
+use std::ops::{Deref, DerefMut};
 
 /// Key types that a member may announce.
 const MEMBER_KEY_TYPES_MAX: usize = 64;
@@ -34,6 +35,107 @@ const FIRST_MEMBER: MemberId = MemberId(1);
 
 fn members_changed() -> Effects {
     Effects { group_data_changed: true, ..Effects::default() }
+}
+
+/// The member list.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Members(pub(crate) OrdMap<MemberId, Member>);
+
+impl Deref for Members {
+    type Target = OrdMap<MemberId, Member>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for Members {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
+
+impl Members {
+    pub(crate) fn set_priority(&mut self, index: LogIndex, id: MemberId, priority: u8) -> Applied {
+        let member = self.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        member.priority = priority;
+        member.index = index;
+        Ok(members_changed())
+    }
+
+    pub(crate) fn leave_in_sync(&mut self, index: LogIndex, id: MemberId, reason: LeaveReason) -> Applied {
+        self.check_not_last(id)?;
+        let member = self.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        // A conflict is usually found when a member returns, and replaces the reason for which it has left.
+        let is_new_conflict = reason == LeaveReason::HistoryDiffers
+            && member.sync_state != SyncState::OutOfSync(Some(LeaveReason::HistoryDiffers));
+        if matches!(member.sync_state, SyncState::OutOfSync(_)) && !is_new_conflict {
+            return Err(Rejection::WrongSyncState(id));
+        }
+        member.sync_state = SyncState::OutOfSync(Some(truncate_reason(reason)));
+        member.index = index;
+        Ok(members_changed())
+    }
+
+    /// Members that are not in sync count as active, because they will be readmitted.
+    pub(crate) fn set_serving_role(
+        &mut self,
+        index: LogIndex,
+        id: MemberId,
+        serving_role: ServingRole,
+    ) -> Applied {
+        let has_other_active =
+            self.iter().any(|(other, member)| *other != id && member.serving_role == ServingRole::Active);
+        let member = self.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        if member.serving_role == serving_role {
+            return Ok(Effects::default());
+        }
+        if serving_role == ServingRole::Standby && !has_other_active {
+            return Err(Rejection::LastActive(id));
+        }
+        member.serving_role = serving_role;
+        member.index = index;
+        Ok(members_changed())
+    }
+
+    pub(crate) fn count_retry(&mut self, index: LogIndex, id: MemberId) -> Applied {
+        let member = self.out_of_sync_member(id)?;
+        member.rejoin_attempts.tries = member.rejoin_attempts.tries.saturating_add(1);
+        member.index = index;
+        Ok(members_changed())
+    }
+
+    /// There is nothing to do for a member that is in sync or about to be.
+    pub(crate) fn request_readmission(&mut self, index: LogIndex, id: MemberId) -> Applied {
+        match self.out_of_sync_member(id) {
+            Ok(member) => {
+                member.rejoin_attempts.requested = true;
+                member.index = index;
+                Ok(members_changed())
+            }
+            Err(Rejection::WrongSyncState(_)) => Ok(Effects::default()),
+            Err(other) => Err(other),
+        }
+    }
+
+    /// A member that is not in the in-sync set.
+    fn out_of_sync_member(&mut self, id: MemberId) -> Result<&mut Member, Rejection> {
+        let member = self.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
+        match member.sync_state {
+            SyncState::OutOfSync(Some(_)) => Ok(member),
+            _ => Err(Rejection::WrongSyncState(id)),
+        }
+    }
+
+    /// Members that are about to be in sync do not count, because they may lack any key.
+    pub(crate) fn check_not_last(&self, id: MemberId) -> Result<(), Rejection> {
+        let member = self.get(&id).ok_or(Rejection::NoSuchMember(id))?;
+        let is_in_sync = |member: &&Member| member.sync_state == SyncState::InSync;
+        if is_in_sync(&member) && self.values().filter(is_in_sync).count() == 1 {
+            return Err(Rejection::LastInSync(id));
+        }
+        Ok(())
+    }
 }
 
 impl State {
@@ -133,13 +235,6 @@ impl State {
         Ok(Effects { objects, ..members_changed() })
     }
 
-    pub(crate) fn set_priority(&mut self, index: LogIndex, id: MemberId, priority: u8) -> Applied {
-        let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
-        member.priority = priority;
-        member.index = index;
-        Ok(members_changed())
-    }
-
     /// Checks what a member's removal needs. An unknown member passes, because this state may be behind.
     ///
     /// # Errors
@@ -151,7 +246,7 @@ impl State {
 
     fn check_dispensable(&self, id: MemberId) -> Result<(), Rejection> {
         self.check_not_last_holder(id)?;
-        self.check_not_last(id)?;
+        self.members.check_not_last(id)?;
         self.check_not_last_recipient(id)
     }
 
@@ -195,81 +290,6 @@ impl State {
             }
             _ => Err(Rejection::WrongSyncState(id)),
         }
-    }
-
-    pub(crate) fn leave_in_sync(&mut self, index: LogIndex, id: MemberId, reason: LeaveReason) -> Applied {
-        self.check_not_last(id)?;
-        let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
-        // A conflict is usually found when a member returns, and replaces the reason for which it has left.
-        let is_new_conflict = reason == LeaveReason::HistoryDiffers
-            && member.sync_state != SyncState::OutOfSync(Some(LeaveReason::HistoryDiffers));
-        if matches!(member.sync_state, SyncState::OutOfSync(_)) && !is_new_conflict {
-            return Err(Rejection::WrongSyncState(id));
-        }
-        member.sync_state = SyncState::OutOfSync(Some(truncate_reason(reason)));
-        member.index = index;
-        Ok(members_changed())
-    }
-
-    /// Members that are not in sync count as active, because they will be readmitted.
-    pub(crate) fn set_serving_role(
-        &mut self,
-        index: LogIndex,
-        id: MemberId,
-        serving_role: ServingRole,
-    ) -> Applied {
-        let has_other_active = self
-            .members
-            .iter()
-            .any(|(other, member)| *other != id && member.serving_role == ServingRole::Active);
-        let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
-        if member.serving_role == serving_role {
-            return Ok(Effects::default());
-        }
-        if serving_role == ServingRole::Standby && !has_other_active {
-            return Err(Rejection::LastActive(id));
-        }
-        member.serving_role = serving_role;
-        member.index = index;
-        Ok(members_changed())
-    }
-
-    pub(crate) fn count_retry(&mut self, index: LogIndex, id: MemberId) -> Applied {
-        let member = self.out_of_sync_member(id)?;
-        member.rejoin_attempts.tries = member.rejoin_attempts.tries.saturating_add(1);
-        member.index = index;
-        Ok(members_changed())
-    }
-
-    /// There is nothing to do for a member that is in sync or about to be.
-    pub(crate) fn request_readmission(&mut self, index: LogIndex, id: MemberId) -> Applied {
-        match self.out_of_sync_member(id) {
-            Ok(member) => {
-                member.rejoin_attempts.requested = true;
-                member.index = index;
-                Ok(members_changed())
-            }
-            Err(Rejection::WrongSyncState(_)) => Ok(Effects::default()),
-            Err(other) => Err(other),
-        }
-    }
-
-    /// A member that is not in the in-sync set.
-    fn out_of_sync_member(&mut self, id: MemberId) -> Result<&mut Member, Rejection> {
-        let member = self.members.get_mut(&id).ok_or(Rejection::NoSuchMember(id))?;
-        match member.sync_state {
-            SyncState::OutOfSync(Some(_)) => Ok(member),
-            _ => Err(Rejection::WrongSyncState(id)),
-        }
-    }
-
-    /// Members that are about to be in sync do not count, because they may lack any key.
-    fn check_not_last(&self, id: MemberId) -> Result<(), Rejection> {
-        let member = self.members.get(&id).ok_or(Rejection::NoSuchMember(id))?;
-        if member.sync_state == SyncState::InSync && self.in_sync().len() == 1 {
-            return Err(Rejection::LastInSync(id));
-        }
-        Ok(())
     }
 
     fn check_unique(&self, info: &MemberInfo, except: Option<MemberId>) -> Result<(), Rejection> {

@@ -39,7 +39,8 @@ impl State {
     /// The KMIP clients that a group restored from the last backup would refuse. Empty without a backup.
     pub fn clients_newer_than_backup(&self) -> Vec<ApplicationName> {
         let Some(last) = &self.backups.last else { return Vec::new() };
-        self.client_details()
+        self.clients
+            .details()
             .filter(|(_, details)| details.key_changed > last.index && details.expires().is_some())
             .map(|(name, _)| name.clone())
             .collect()
@@ -63,7 +64,7 @@ impl State {
             .origins
             .get(&object)
             .copied()
-            .or(self.kept(object).map(|kept| kept.origin))
+            .or(self.deleted.kept(object).map(|kept| kept.origin))
             .unwrap_or(object)
     }
 

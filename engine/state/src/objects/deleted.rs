@@ -20,7 +20,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Deleted {
+pub struct Deleted {
     kept: KeptTable,
     /// The sum of the times that primaries have reported.
     timer_ms: u64,
@@ -38,15 +38,89 @@ pub(crate) struct DeletedAdditions {
 }
 
 impl Deleted {
-    pub fn additions(&self) -> DeletedAdditions {
+    pub(crate) fn additions(&self) -> DeletedAdditions {
         let awaiting_finality = self.kept.awaiting_finality.iter().copied().collect();
         DeletedAdditions { awaiting_finality, evicted_keys: self.evicted_keys }
     }
 
-    pub fn add(&mut self, additions: DeletedAdditions) {
+    pub(crate) fn add(&mut self, additions: DeletedAdditions) {
         self.evicted_keys = additions.evicted_keys;
         for (deletion, id) in additions.awaiting_finality {
             self.kept.update(id, |row| row.awaits_finality = Some(deletion));
+        }
+    }
+
+    /// The kept objects of all partitions with an id above `last`.
+    pub fn kept_after(&self, last: Option<ObjectId>) -> impl Iterator<Item = &KeptObject> {
+        let later = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        self.kept.rows.range(later).map(|(_, row)| row)
+    }
+
+    /// A kept object of any partition.
+    pub fn kept(&self, id: ObjectId) -> Option<&KeptObject> {
+        self.kept.rows.get(&id)
+    }
+
+    /// A kept object of a partition.
+    ///
+    /// # Errors
+    /// [`PartitionRejection::NotKept`].
+    pub fn kept_in(&self, partition: PartitionId, id: ObjectId) -> Result<&KeptObject, Rejection> {
+        Ok(self.kept(id).filter(|row| row.partition == partition).ok_or(PartitionRejection::NotKept(id))?)
+    }
+
+    /// What a partition keeps.
+    pub fn kept_usage(&self, partition: PartitionId) -> QuotaUsage {
+        self.kept.usage(&Scope::Partition(partition), Pool::ALL)
+    }
+
+    /// How many deleted keys have left early for lack of room.
+    pub fn evicted_keys(&self) -> u64 {
+        self.evicted_keys
+    }
+
+    /// For how long after the timer's last step an object is still kept at least, in milliseconds.
+    pub fn kept_for_ms(&self, row: &KeptObject) -> u64 {
+        row.expires_ms.map_or(row.keep_ms, |expires| expires.saturating_sub(self.timer_ms))
+    }
+
+    pub fn marks(&self) -> KeptMarks {
+        self.marks
+    }
+
+    /// How long after the timer's last step the next one is due. None while nothing is kept.
+    pub fn next_aging(&self) -> Option<Duration> {
+        let (first, _) = self.kept.by_expiry.get_min()?;
+        let left = first.unwrap_or(0).saturating_sub(self.timer_ms);
+        Some(Duration::from_millis(left).min(limits::KEPT_AGING_INTERVAL))
+    }
+
+    /// The kept objects that a step of the timer by this time may drop.
+    pub fn expiring(&self, elapsed_ms: u64) -> impl Iterator<Item = &KeptObject> {
+        let due = self.kept.due(self.timer_ms.saturating_add(elapsed_ms));
+        due.filter_map(|(expires, id)| expires.and(self.kept(id)))
+    }
+
+    /// Lets the time of the objects begin that were deleted before the first entry that is not final.
+    pub(crate) fn begin_keeping(&mut self, first_open: Option<LogIndex>) {
+        let kept = &mut self.kept;
+        while let Some(&(deletion, id)) = kept.awaiting_finality.get_min()
+            && first_open.is_none_or(|first| deletion < first)
+        {
+            kept.update(id, |row| row.awaits_finality = None);
+        }
+    }
+
+    /// Ends a creation, in case it is a restore.
+    pub(crate) fn finish_restore(&mut self, request: RequestId, is_done: bool) {
+        let kept = &mut self.kept;
+        let restored = kept.restoring.range((request, ObjectId(0))..=(request, ObjectId(u64::MAX)));
+        for id in Vec::from_iter(restored.map(|(_, id)| *id)) {
+            if is_done {
+                kept.remove(id);
+            } else {
+                kept.update(id, |row| row.restoring = None);
+            }
         }
     }
 }
@@ -63,70 +137,23 @@ pub struct KeptMarks {
 }
 
 impl State {
-    /// The kept objects of all partitions with an id above `last`.
-    pub fn kept_after(&self, last: Option<ObjectId>) -> impl Iterator<Item = &KeptObject> {
-        let later = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        self.deleted.kept.rows.range(later).map(|(_, row)| row)
-    }
-
-    /// A kept object of any partition.
-    pub fn kept(&self, id: ObjectId) -> Option<&KeptObject> {
-        self.deleted.kept.rows.get(&id)
-    }
-
-    /// A kept object of a partition.
-    ///
-    /// # Errors
-    /// [`PartitionRejection::NotKept`].
-    pub fn kept_in(&self, partition: PartitionId, id: ObjectId) -> Result<&KeptObject, Rejection> {
-        Ok(self.kept(id).filter(|row| row.partition == partition).ok_or(PartitionRejection::NotKept(id))?)
-    }
-
-    /// What a partition keeps.
-    pub fn kept_usage(&self, partition: PartitionId) -> QuotaUsage {
-        self.deleted.kept.usage(&Scope::Partition(partition), Pool::ALL)
+    pub fn deleted(&self) -> &Deleted {
+        &self.deleted
     }
 
     /// What the existing and the kept objects take on a disk, bytes. The size of an object that was last written before
     /// the group had partitions is unknown.
     pub fn live_bytes(&self) -> u64 {
-        let placed: u64 = self.partitions().map(|(id, _)| self.partition_usage(id).bytes).sum();
+        let placed: u64 = self.partitions.iter().map(|(id, _)| self.partition_usage(id).bytes).sum();
         let kept = self.deleted.kept.usage(&Scope::Group, Pool::ALL);
         let objects = self.objects.len() as u64 + kept.objects;
         placed + kept.bytes + objects * keyraft_core::limits::OBJECT_OVERHEAD_BYTES
     }
 
-    /// How many deleted keys have left early for lack of room.
-    pub fn evicted_keys(&self) -> u64 {
-        self.deleted.evicted_keys
-    }
-
-    /// For how long after the timer's last step an object is still kept at least, in milliseconds.
-    pub fn kept_for_ms(&self, row: &KeptObject) -> u64 {
-        row.expires_ms.map_or(row.keep_ms, |expires| expires.saturating_sub(self.deleted.timer_ms))
-    }
-
-    pub fn kept_marks(&self) -> KeptMarks {
-        self.deleted.marks
-    }
-
-    /// How long after the timer's last step the next one is due. None while nothing is kept.
-    pub fn next_aging(&self) -> Option<Duration> {
-        let (first, _) = self.deleted.kept.by_expiry.get_min()?;
-        let left = first.unwrap_or(0).saturating_sub(self.deleted.timer_ms);
-        Some(Duration::from_millis(left).min(limits::KEPT_AGING_INTERVAL))
-    }
-
-    /// The kept objects that a step of the timer by this time may drop.
-    pub fn expiring(&self, elapsed_ms: u64) -> impl Iterator<Item = &KeptObject> {
-        let due = self.deleted.kept.due(self.deleted.timer_ms.saturating_add(elapsed_ms));
-        due.filter_map(|(expires, id)| expires.and(self.kept(id)))
-    }
-
     /// Like [`State::contents`], but only those of objects with an id above `last`.
     pub fn contents_after(&self, last: Option<ObjectId>) -> impl Iterator<Item = ContentKey> {
         let mut existing = self.objects_after(last).map(|(_, row)| row.content).peekable();
-        let mut kept = self.kept_after(last).map(|row| row.content).peekable();
+        let mut kept = self.deleted.kept_after(last).map(|row| row.content).peekable();
         std::iter::from_fn(move || {
             let next = *existing.peek().into_iter().chain(kept.peek()).min()?;
             existing.next_if_eq(&next);
@@ -137,7 +164,7 @@ impl State {
 
     /// The length of [`State::contents`].
     pub fn content_count(&self) -> usize {
-        let in_both = self.pending_objects().filter(|(id, _)| self.kept(*id).is_some()).count();
+        let in_both = self.pending_objects().filter(|(id, _)| self.deleted.kept(*id).is_some()).count();
         (self.objects.len() + self.deleted.kept.rows.len()).saturating_sub(in_both)
     }
 
@@ -159,7 +186,8 @@ impl State {
         at: UnixMillis,
         is_revocation: bool,
     ) -> Result<(), Rejection> {
-        let Some(partition) = self.partition(author.partition).filter(|row| row.keep_deleted_seconds > 0)
+        let Some(partition) =
+            self.partitions.get(author.partition).filter(|row| row.keep_deleted_seconds > 0)
         else {
             return Ok(());
         };
@@ -168,7 +196,7 @@ impl State {
         let keys = |table: &KeptTable| table.usage(&Scope::Group, &[Pool::Keys]).objects;
         let mut expected_keys = keys(&table);
         for (id, object) in ids.iter().filter_map(|id| Some((*id, self.object(*id)?))) {
-            let Placement { protected, bytes, creator_owns, .. } = self.placement(id);
+            let Placement { protected, bytes, creator_owns, .. } = self.partitions.placement(id);
             let is_own = creator_owns && self.quotas.owner_of(id) == author.owner();
             let row = KeptObject {
                 content: object.content,
@@ -207,16 +235,6 @@ impl State {
         Ok(())
     }
 
-    /// Lets the time of the objects begin that were deleted before the first entry that is not final.
-    pub(crate) fn begin_keeping(&mut self, first_open: Option<LogIndex>) {
-        let kept = &mut self.deleted.kept;
-        while let Some(&(deletion, id)) = kept.awaiting_finality.get_min()
-            && first_open.is_none_or(|first| deletion < first)
-        {
-            kept.update(id, |row| row.awaits_finality = None);
-        }
-    }
-
     pub(crate) fn restore_objects(
         &mut self,
         request: &RequestContext,
@@ -231,7 +249,7 @@ impl State {
         }
         let mut protections = Vec::new();
         for (old, new) in deleted.iter().zip(&objects) {
-            match self.kept_in(author.partition, *old) {
+            match self.deleted.kept_in(author.partition, *old) {
                 Ok(row) if row.restoring.is_some() => return Err(PartitionRejection::KeptBusy(*old).into()),
                 Ok(row)
                     if !self.follows(Rule::EqualOrigins)
@@ -253,23 +271,10 @@ impl State {
             // Otherwise a backup would restore the same key a second time.
             self.record_origins(vec![(new, self.origin(*old))]);
             self.deleted.kept.update(*old, |row| row.restoring = Some(request.id));
-            self.place(new, Placement { protected, creator_owns: false, ..self.placement(new) });
+            self.place(new, Placement { protected, creator_owns: false, ..self.partitions.placement(new) });
             self.record_uses_of(new, self.records_uses_of(*old));
         }
         Ok(effects)
-    }
-
-    /// Ends a creation, in case it is a restore.
-    pub(crate) fn finish_restore(&mut self, request: RequestId, is_done: bool) {
-        let kept = &mut self.deleted.kept;
-        let restored = kept.restoring.range((request, ObjectId(0))..=(request, ObjectId(u64::MAX)));
-        for id in Vec::from_iter(restored.map(|(_, id)| *id)) {
-            if is_done {
-                kept.remove(id);
-            } else {
-                kept.update(id, |row| row.restoring = None);
-            }
-        }
     }
 
     pub(crate) fn purge_objects(
@@ -278,7 +283,7 @@ impl State {
         ids: &[ObjectId],
     ) -> Result<(), Rejection> {
         for id in ids {
-            self.kept_in(partition, *id)?;
+            self.deleted.kept_in(partition, *id)?;
             if self.is_unsettled(*id) {
                 return Err(PartitionRejection::KeptBusy(*id).into());
             }
@@ -293,7 +298,10 @@ impl State {
     /// True while the deletion or the restore of a kept object waits to be finalized, or the deletion is not final.
     fn is_unsettled(&self, id: ObjectId) -> bool {
         self.objects.contains_key(&id)
-            || self.kept(id).is_some_and(|row| row.restoring.is_some() || row.awaits_finality.is_some())
+            || self
+                .deleted
+                .kept(id)
+                .is_some_and(|row| row.restoring.is_some() || row.awaits_finality.is_some())
     }
 
     /// The current entry has an envelope of an object that a purge may have overtaken, so it has to be erased too.
@@ -306,7 +314,7 @@ impl State {
 
     /// Gives a kept object its envelope of a newer generation. False if there is no such object.
     pub(crate) fn rewrap_kept(&mut self, name: ContentKey, bytes: usize) -> bool {
-        let old = self.kept(name.object).map(|row| row.content);
+        let old = self.deleted.kept(name.object).map(|row| row.content);
         let is_newer = old.is_some_and(|old| old.version == name.version && old.generation < name.generation);
         if is_newer {
             let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);

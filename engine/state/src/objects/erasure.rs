@@ -46,7 +46,7 @@ impl State {
 
     /// The last entry that has left something to erase.
     pub fn erasure_point(&self) -> LogIndex {
-        let kept = self.kept_marks();
+        let kept = self.deleted.marks();
         self.erasure.restricted.max(self.erasure.locked).max(kept.purged).max(kept.expired)
     }
 

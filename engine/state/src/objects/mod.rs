@@ -220,7 +220,7 @@ impl State {
         }
         object.content = content;
         object.index = index;
-        let mut at = self.placement(id);
+        let mut at = self.partitions.placement(id);
         at.creator_owns &= owner.is_none() || owner.as_ref() == self.quotas.owner_of(id);
         self.count_envelope(id, owner, at, envelope.sealed.len());
         let recorded = self.record_result(index, request, RequestState::Replaced(id));
@@ -297,7 +297,7 @@ impl State {
             // A deletion cannot be aborted, and a finalized request does not change.
             _ => return None,
         };
-        self.finish_restore(id, matches!(state, RequestState::Created(_)));
+        self.deleted.finish_restore(id, matches!(state, RequestState::Created(_)));
         self.pending.remove(&id);
         self.requests.finish(id, index, state);
         Some(objects)
@@ -348,7 +348,7 @@ impl State {
             self.uncount_for_backup(*id);
             self.objects.remove(id);
             self.quotas.release_object(*id);
-            self.unplace(*id);
+            self.partitions.unplace(*id);
         }
     }
 }

@@ -76,7 +76,7 @@ pub struct Placement {
 
 /// The partitions with their objects and clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Partitions {
+pub struct Partitions {
     pub(crate) all: OrdMap<PartitionId, Partition>,
     pub(crate) last: PartitionId,
     pub(crate) placements: OrdMap<ObjectId, Placement>,
@@ -90,6 +90,76 @@ impl Partitions {
     pub(crate) fn list_protected(&mut self) {
         let protected = self.placements.iter().filter(|(_, at)| at.protected);
         self.protected = protected.map(|(id, at)| (at.partition, *id)).collect();
+    }
+
+    /// All partitions, `default` first.
+    pub fn iter(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
+        self.all.iter().map(|(id, partition)| (*id, partition))
+    }
+
+    pub fn get(&self, id: PartitionId) -> Option<&Partition> {
+        self.all.get(&id)
+    }
+
+    /// The partition with a name.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn named(&self, name: &Name) -> Result<(PartitionId, &Partition), PartitionRejection> {
+        let found = self.iter().find(|(_, partition)| partition.name == *name);
+        found.ok_or_else(|| PartitionRejection::NoSuchPartition(name.clone()))
+    }
+
+    /// A partition in logs: its name, or its number if it does not exist. None for `default`.
+    pub fn shown(&self, id: PartitionId) -> Option<String> {
+        (!id.is_default())
+            .then(|| self.get(id).map_or_else(|| format!("#{id}"), |found| found.name.to_string()))
+    }
+
+    /// True if a partition takes no further keys that are not locked.
+    pub fn refuses_unlocked_keys(&self, id: PartitionId) -> bool {
+        self.get(id).is_some_and(|partition| partition.refuses_unlocked_keys)
+    }
+
+    pub fn grants(&self) -> &Grants {
+        &self.grants
+    }
+
+    /// Where an existing object is.
+    pub fn placement(&self, object: ObjectId) -> Placement {
+        self.placements.get(&object).copied().unwrap_or_default()
+    }
+
+    /// The protected objects of a partition with an id above `last`.
+    pub fn protected_after(
+        &self,
+        partition: PartitionId,
+        last: Option<ObjectId>,
+    ) -> impl Iterator<Item = ObjectId> {
+        let later = self.protected.range((partition, last.unwrap_or_default())..);
+        later
+            .take_while(move |(of, _)| *of == partition)
+            .map(|(_, id)| *id)
+            .filter(move |id| Some(*id) != last)
+    }
+
+    pub(crate) fn unplace(&mut self, object: ObjectId) {
+        let Some(at) = self.placements.remove(&object) else { return };
+        if at.protected {
+            self.protected.remove(&(at.partition, object));
+        }
+        if let Some(Partition { placed, .. }) = self.all.get_mut(&at.partition) {
+            placed.objects = placed.objects.saturating_sub(1);
+            placed.bytes = placed.bytes.saturating_sub(at.bytes.into());
+        }
+    }
+
+    /// Gives the default time to each partition that keeps no deleted objects.
+    pub(crate) fn keep_deleted_by_default(&mut self) {
+        let without = self.iter().filter(|(_, partition)| partition.keep_deleted_seconds == 0);
+        for id in Vec::from_iter(without.map(|(id, _)| id)) {
+            self.all[&id].keep_deleted_seconds = limits::KEEP_DELETED_DEFAULT_SECONDS;
+        }
     }
 }
 
@@ -107,51 +177,26 @@ impl Default for Partitions {
 }
 
 impl State {
-    /// All partitions, `default` first.
-    pub fn partitions(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
-        self.partitions.all.iter().map(|(id, partition)| (*id, partition))
-    }
-
-    pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
-        self.partitions.all.get(&id)
-    }
-
-    /// The partition with a name.
-    ///
-    /// # Errors
-    /// There is none.
-    pub fn partition_named(&self, name: &Name) -> Result<(PartitionId, &Partition), PartitionRejection> {
-        let found = self.partitions().find(|(_, partition)| partition.name == *name);
-        found.ok_or_else(|| PartitionRejection::NoSuchPartition(name.clone()))
-    }
-
-    /// A partition in logs: its name, or its number if it does not exist. None for `default`.
-    pub fn shown_partition(&self, id: PartitionId) -> Option<String> {
-        (!id.is_default())
-            .then(|| self.partition(id).map_or_else(|| format!("#{id}"), |found| found.name.to_string()))
+    pub fn partitions(&self) -> &Partitions {
+        &self.partitions
     }
 
     /// The label of a partition's token.
     pub fn token_label(&self, id: PartitionId) -> Option<String> {
-        Some(if id.is_default() { self.group()?.label.clone() } else { self.partition(id)?.name.to_string() })
-    }
-
-    /// True if a partition takes no further keys that are not locked.
-    pub fn refuses_unlocked_keys(&self, id: PartitionId) -> bool {
-        self.partition(id).is_some_and(|partition| partition.refuses_unlocked_keys)
-    }
-
-    pub fn grants(&self) -> &Grants {
-        &self.partitions.grants
+        Some(if id.is_default() {
+            self.group()?.label.clone()
+        } else {
+            self.partitions.get(id)?.name.to_string()
+        })
     }
 
     /// A caller's role in a partition. Operators are officers of all.
     pub fn role_in(&self, who: &Principal, partition: PartitionId) -> Option<ClientRole> {
         if who.is_operator() {
-            return self.partition(partition).map(|_| ClientRole::Officer);
+            return self.partitions.get(partition).map(|_| ClientRole::Officer);
         }
         // The grants of a removed application are gone, which must not make it an officer of `default`.
-        self.grants().role(who, partition).filter(|_| !self.is_removed_client(who))
+        self.partitions.grants().role(who, partition).filter(|_| !self.is_removed_client(who))
     }
 
     /// True for an application that is not listed.
@@ -174,20 +219,15 @@ impl State {
         if role >= Some(needed) {
             return Ok(());
         }
-        Err(Rejection::Partition(match role.and(self.partition(partition)) {
+        Err(Rejection::Partition(match role.and(self.partitions.get(partition)) {
             Some(partition) => PartitionRejection::NotAnOfficer(who.clone(), partition.name.clone()),
             None => PartitionRejection::NotGranted(who.clone()),
         }))
     }
 
-    /// Where an existing object is.
-    pub fn placement(&self, object: ObjectId) -> Placement {
-        self.partitions.placements.get(&object).copied().unwrap_or_default()
-    }
-
     /// True if the object exists, in any phase, in another partition than this one.
     pub fn is_foreign(&self, partition: PartitionId, object: ObjectId) -> bool {
-        let home = self.placement(object).partition;
+        let home = self.partitions.placement(object).partition;
         home != partition
             && self.objects.contains_key(&object)
             && (home.is_default() || partition.is_default() || !mutant::is_on(Mutant::ShowForeignKeys))
@@ -199,25 +239,12 @@ impl State {
         (!self.is_foreign(partition, object)).then_some(row.content)
     }
 
-    /// The protected objects of a partition with an id above `last`.
-    pub fn protected_after(
-        &self,
-        partition: PartitionId,
-        last: Option<ObjectId>,
-    ) -> impl Iterator<Item = ObjectId> {
-        let later = self.partitions.protected.range((partition, last.unwrap_or_default())..);
-        later
-            .take_while(move |(of, _)| *of == partition)
-            .map(|(_, id)| *id)
-            .filter(move |id| Some(*id) != last)
-    }
-
     /// Checks that an object is no protected one of this partition.
     ///
     /// # Errors
     /// It is one.
     pub fn check_unprotected(&self, partition: PartitionId, object: ObjectId) -> Result<(), Rejection> {
-        if self.placement(object).protected && self.content_in(partition, object).is_some() {
+        if self.partitions.placement(object).protected && self.content_in(partition, object).is_some() {
             return Err(PartitionRejection::Protected(object).into());
         }
         Ok(())
@@ -226,7 +253,7 @@ impl State {
     pub(crate) fn place(&mut self, object: ObjectId, at: Placement) {
         let before = self.partitions.placements.get(&object).copied();
         let before = before.or_else(|| self.object(object).map(|_| Placement::default()));
-        self.unplace(object);
+        self.partitions.unplace(object);
         self.partitions.placements.insert(object, at);
         self.partitions.protected.extend(at.protected.then_some((at.partition, object)));
         self.record_uses_after(object, before);
@@ -250,17 +277,6 @@ impl State {
         }
     }
 
-    pub(crate) fn unplace(&mut self, object: ObjectId) {
-        let Some(at) = self.partitions.placements.remove(&object) else { return };
-        if at.protected {
-            self.partitions.protected.remove(&(at.partition, object));
-        }
-        if let Some(Partition { placed, .. }) = self.partitions.all.get_mut(&at.partition) {
-            placed.objects = placed.objects.saturating_sub(1);
-            placed.bytes = placed.bytes.saturating_sub(at.bytes.into());
-        }
-    }
-
     pub(crate) fn change_partition(
         &mut self,
         index: LogIndex,
@@ -270,7 +286,7 @@ impl State {
         if change.objects().len() > limits::OBJECTS_PER_PARTITION_CHANGE_MAX {
             return Err(malformed("too many objects are named in one change"));
         }
-        let (id, partition) = match (self.partition_named(&name), &change) {
+        let (id, partition) = match (self.partitions.named(&name), &change) {
             (Err(_), PartitionChange::Create(settings)) => {
                 return self.create_partition(name, settings.clone());
             }
@@ -297,14 +313,15 @@ impl State {
                 self.partitions.grants.set(index, client, id, None)
             }
             PartitionChange::Move(objects, to) => {
-                let (partition, _) = self.partition_named(&to)?;
+                let (partition, _) = self.partitions.named(&to)?;
                 if partition == id {
                     return self.change_placements(id, objects, |at| at);
                 }
                 if self.follows(Rule::ProtectedMoves) {
                     objects.iter().try_for_each(|object| self.check_unprotected(id, *object))?;
                 }
-                let bytes = objects.iter().map(|object| u64::from(self.placement(*object).bytes)).sum();
+                let bytes =
+                    objects.iter().map(|object| u64::from(self.partitions.placement(*object).bytes)).sum();
                 self.check_partition_growth(partition, QuotaUsage { objects: objects.len() as u64, bytes })?;
                 self.change_placements(id, objects.clone(), |at| Placement {
                     partition,
@@ -347,7 +364,7 @@ impl State {
         if self.token_label(PartitionId::DEFAULT) == Some(label) {
             return Err(PartitionRejection::Exists(name).into());
         }
-        let default = self.partition(PartitionId::DEFAULT).filter(|_| self.supports(Feature::Finality));
+        let default = self.partitions.get(PartitionId::DEFAULT).filter(|_| self.supports(Feature::Finality));
         let keep_deleted_seconds = default.map_or(0, |default| default.keep_deleted_seconds);
         let Partitions { all, last, .. } = &mut self.partitions;
         if all.len() >= limits::PARTITIONS_MAX || last.0 >= limits::PARTITION_ID_MAX {
@@ -359,14 +376,6 @@ impl State {
         Ok(())
     }
 
-    /// Gives the default time to each partition that keeps no deleted objects.
-    pub(crate) fn keep_deleted_by_default(&mut self) {
-        let without = self.partitions().filter(|(_, partition)| partition.keep_deleted_seconds == 0);
-        for id in Vec::from_iter(without.map(|(id, _)| id)) {
-            self.partitions.all[&id].keep_deleted_seconds = limits::KEEP_DELETED_DEFAULT_SECONDS;
-        }
-    }
-
     fn delete_partition(&mut self, id: PartitionId, name: Name) -> Result<(), Rejection> {
         if id.is_default() {
             return Err(malformed("the partition 'default' cannot be deleted"));
@@ -375,7 +384,7 @@ impl State {
         if objects > 0 {
             return Err(PartitionRejection::NotEmpty(name, objects).into());
         }
-        let kept = self.kept_usage(id).objects;
+        let kept = self.deleted.kept_usage(id).objects;
         if kept > 0 {
             return Err(PartitionRejection::KeepsDeleted(name, kept).into());
         }
@@ -397,13 +406,13 @@ impl State {
         if let Some(missing) = objects.iter().find(|object| self.content_in(partition, **object).is_none()) {
             return Err(Rejection::NoSuchObject(*missing));
         }
-        objects.into_iter().for_each(|object| self.place(object, change(self.placement(object))));
+        objects.into_iter().for_each(|object| self.place(object, change(self.partitions.placement(object))));
         Ok(())
     }
 
     /// The objects of a partition in any phase, and their size.
     pub fn partition_usage(&self, id: PartitionId) -> QuotaUsage {
-        let mut usage = self.partition(id).map(|partition| partition.placed).unwrap_or_default();
+        let mut usage = self.partitions.get(id).map(|partition| partition.placed).unwrap_or_default();
         if id.is_default() {
             usage.objects += self.objects.len().saturating_sub(self.partitions.placements.len()) as u64;
         }
@@ -415,7 +424,9 @@ impl State {
     /// # Errors
     /// [`PartitionRejection::Quota`].
     pub fn check_partition_growth(&self, id: PartitionId, added: QuotaUsage) -> Result<(), Rejection> {
-        let (Some(partition), used) = (self.partition(id), self.partition_usage(id)) else { return Ok(()) };
+        let (Some(partition), used) = (self.partitions.get(id), self.partition_usage(id)) else {
+            return Ok(());
+        };
         for (resource, used, added) in
             [(Resource::Objects, used.objects, added.objects), (Resource::Bytes, used.bytes, added.bytes)]
         {
@@ -441,7 +452,7 @@ impl State {
             if is_new || owner.is_some() {
                 added.objects += u64::from(is_new);
                 added.bytes += (envelope.sealed.len() as u64)
-                    .saturating_sub(self.placement(content.object).bytes.into());
+                    .saturating_sub(self.partitions.placement(content.object).bytes.into());
             }
         }
         self.check_partition_growth(author.partition, added)

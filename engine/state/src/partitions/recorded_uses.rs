@@ -29,7 +29,7 @@ impl State {
 
     /// True if an existing or kept secret or private key is set to record its uses.
     pub fn records_uses_of(&self, key: ObjectId) -> bool {
-        let class = || self.object(key).map(|row| row.class).or(self.kept(key).map(|row| row.class));
+        let class = || self.object(key).map(|row| row.class).or(self.deleted.kept(key).map(|row| row.class));
         self.recorded_uses.objects.contains_key(&key) && class().is_some_and(|class| class.is_resident())
     }
 
@@ -55,7 +55,7 @@ impl State {
                 let is_recorded =
                     |id: &PartitionId| if *id == partition { is_on } else { self.records_uses_in(*id) };
                 let recorded =
-                    self.partitions().map(|(id, _)| id).filter(is_recorded).map(|id| (id, ())).collect();
+                    self.partitions.iter().map(|(id, _)| id).filter(is_recorded).map(|id| (id, ())).collect();
                 self.recorded_uses.partitions = recorded;
             }
             RecordedScope::Keys(keys) => {
@@ -70,7 +70,7 @@ impl State {
 
     /// Follows the change of an object's placement: protection begins the recording, and a move does not end it.
     pub(crate) fn record_uses_after(&mut self, object: ObjectId, before: Option<super::Placement>) {
-        let now = self.placement(object);
+        let now = self.partitions.placement(object);
         let has_left =
             before.is_some_and(|at| at.partition != now.partition && self.records_uses_in(at.partition));
         if has_left || now.protected && !before.is_some_and(|at| at.protected) {
@@ -88,7 +88,7 @@ impl State {
             return;
         }
         if self.recorded_uses.objects.len() > 2 * self.content_count() {
-            let exists = |id: &&ObjectId| self.objects.contains_key(*id) || self.kept(**id).is_some();
+            let exists = |id: &&ObjectId| self.objects.contains_key(*id) || self.deleted.kept(**id).is_some();
             let remaining = self.recorded_uses.objects.keys().filter(exists).map(|id| (*id, ())).collect();
             self.recorded_uses.objects = remaining;
         }

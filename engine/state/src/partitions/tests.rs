@@ -116,18 +116,18 @@ fn nobody_falls_back_to_default_or_inherits_a_grant() {
     let user = Principal::of_user(33);
     for client in [web(), user.clone()] {
         manage(state, "ca", Grant(client.clone(), User)).expect("is granted");
-        assert_eq!(state.grants().of(&client), [(DEFAULT, Officer), (CA, User)]);
+        assert_eq!(state.partitions.grants().of(&client), [(DEFAULT, Officer), (CA, User)]);
         manage(state, "default", Revoke(client)).expect("is revoked");
     }
     apply(state, Command::RemoveClient { name: name("web") });
     assert_eq!([DEFAULT, CA].map(|id| state.role_in(&web(), id)), [None; 2]);
     apply(state, Command::AddClient { name: name("web"), tls: Fingerprint([8; 32]), host_config: None });
-    assert_eq!(state.grants().of(&web()), [(DEFAULT, Officer)]);
+    assert_eq!(state.partitions.grants().of(&web()), [(DEFAULT, Officer)]);
 
     manage(state, "ca", Delete).expect("is deleted");
     manage(state, "ca", Create(PartitionSettings::default())).expect("is created again");
-    assert_eq!(state.partition_named(&name("ca")).expect("exists").0, PartitionId(2));
-    assert_eq!(state.grants().of(&user), []);
+    assert_eq!(state.partitions.named(&name("ca")).expect("exists").0, PartitionId(2));
+    assert_eq!(state.partitions.grants().of(&user), []);
 }
 
 #[test]
@@ -181,6 +181,9 @@ fn a_moved_object_no_longer_counts_against_its_creator() {
     by_web(state, DEFAULT, ObjectChange::Create { objects, protected: false }).expect("is created");
     for (to, owned) in [("default", (1, true)), ("ca", (0, false))] {
         manage(state, "default", Move(vec![ObjectId(2)], name(to))).expect("is moved");
-        assert_eq!((state.quotas.usage(&web()).objects, state.placement(ObjectId(2)).creator_owns), owned);
+        assert_eq!(
+            (state.quotas.usage(&web()).objects, state.partitions.placement(ObjectId(2)).creator_owns),
+            owned
+        );
     }
 }

@@ -5,6 +5,7 @@ use super::Level;
 use crate::access::clients::Clients;
 use crate::access::partition_pins::PartitionPins;
 use crate::history::History;
+use crate::members::Members;
 use crate::objects::tombstones::Tombstones;
 use crate::partitions::Partitions;
 use crate::smk::recovery_keys::RecoveryChanges;
@@ -124,8 +125,9 @@ released_parts! {
     State {
         level: _, history: _, erasure: _, revisions: _, is_marked_formed: _, recovery: _, recorded_uses: _,
         suspension: _, suspended_operators: _, former_members: _, admissions: _,
-        applied, group, options, members, next_member, invites, fence, vacancies, objects, pending, next_object,
-        reserved, requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
+        applied, group, options, members: Members(members), next_member, invites, fence, vacancies, objects, pending,
+        next_object, reserved,
+        requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
         approvals: _, operator_limits: _, tombstones: _, finality: _, key_uses: _,
         access: Access {
             changed, host_configs, bindings, certificate_logins, operators, read_only_operators, weights, addresses
@@ -190,7 +192,7 @@ impl Serialize for State {
         parts.serialize_element(&self.feature_level())?;
         write_released(self, self.feature_level(), &mut parts)?;
         if self.feature_level() >= LOCKED_GROUPS {
-            let refusing = self.partitions().filter(|(_, partition)| partition.refuses_unlocked_keys);
+            let refusing = self.partitions.iter().filter(|(_, partition)| partition.refuses_unlocked_keys);
             parts.serialize_element(&Vec::from_iter(refusing.map(|(id, _)| id)))?;
         }
         if self.supports(Feature::Base) {

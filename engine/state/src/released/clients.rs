@@ -29,7 +29,7 @@ impl State {
             Some((id != member, member))
         });
         let (_, member) = named.min()?;
-        let grants = self.grants().of(&Principal::of_application(client));
+        let grants = self.partitions.grants().of(&Principal::of_application(client));
         let has_all_grants = |limit: &OperatorLimit| {
             let is_in =
                 |id: &PartitionId| matches!(limit, OperatorLimit::Partitions(own) if own.contains(id));

@@ -74,7 +74,7 @@ impl State {
     fn raise_level(&mut self, level: FeatureLevel) {
         // Lower levels cannot tell a partition that was told to keep nothing from one that was never asked.
         if !self.supports(Feature::Finality) && level.supports(Feature::Finality) {
-            self.keep_deleted_by_default();
+            self.partitions.keep_deleted_by_default();
         }
         if !self.supports(Feature::ClientOrigins) && level.supports(Feature::ClientOrigins) {
             self.record_presumed_machines();

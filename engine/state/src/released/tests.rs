@@ -120,7 +120,7 @@ fn level_7_moves_a_protected_key() {
     let (state, key) = (&mut partitions::group_with_ca(FeatureLevel(7)), ObjectId(1));
     partitions::manage(state, "default", PartitionChange::Protect(vec![key])).expect("protects");
     partitions::manage(state, "default", PartitionChange::Move(vec![key], name("ca"))).expect("moves");
-    assert!(state.placement(key).protected);
+    assert!(state.partitions.placement(key).protected);
 }
 
 #[test]

@@ -43,7 +43,7 @@ impl State {
         uses.counts.add(UseCounts { generations, versions });
         uses.counts.generations.retain(|generation, _| Some(*generation) == self.generation());
         let restored = BTreeSet::from_iter(self.backups.origins.values());
-        let exists = |id: &ObjectId| self.object(*id).is_some() || self.kept(*id).is_some();
+        let exists = |id: &ObjectId| self.object(*id).is_some() || self.deleted.kept(*id).is_some();
         uses.counts.versions.retain(|origin, _| exists(origin) || restored.contains(origin));
         if uses.counts.generations.values().any(|count| *count >= GCM_USES_MAX) {
             uses.locked_smk = self.lock.current();

@@ -314,7 +314,7 @@ impl State {
         self.record_holders();
         // The operator who has applied the answer need not also ask for the member's return.
         if was_waiting && !self.lacks_locked_smk(member) {
-            self.request_readmission(self.applied, member)?;
+            self.members.request_readmission(self.applied, member)?;
         }
         Ok(())
     }
@@ -422,7 +422,7 @@ impl State {
             return Err(Rejection::RecipientChanged(*member));
         }
         for member in self.required().difference(&ceremony.receivers) {
-            self.leave_in_sync(self.applied, *member, Self::awaits_ceremony())?;
+            self.members.leave_in_sync(self.applied, *member, Self::awaits_ceremony())?;
         }
         let lock = self.lock_mut();
         (lock.installed, lock.offered, lock.is_exposed) = (Some(at), ceremony.receivers, false);

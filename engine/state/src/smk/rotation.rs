@@ -102,6 +102,7 @@ impl State {
     pub(crate) fn has_keys_under(&self, generation: Generation) -> bool {
         self.objects().any(|(_, row)| row.class.is_resident() && row.content.generation == generation)
             || self
+                .deleted
                 .kept_after(None)
                 .any(|row| row.class.is_resident() && row.content.generation == generation)
     }
@@ -301,7 +302,12 @@ impl State {
                 && object.content.generation < name.generation
             {
                 object.content = name;
-                self.count_envelope(name.object, None, self.placement(name.object), envelope.sealed.len());
+                self.count_envelope(
+                    name.object,
+                    None,
+                    self.partitions.placement(name.object),
+                    envelope.sealed.len(),
+                );
                 is_used = true;
             }
             if is_used {

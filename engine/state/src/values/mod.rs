@@ -94,7 +94,7 @@ impl State {
     pub fn data_object(&self, id: ObjectId) -> Option<DataObject> {
         let row =
             self.object(id).filter(|row| row.class == ObjectClass::Data && row.phase == Phase::Active)?;
-        let at = self.placement(id);
+        let at = self.partitions.placement(id);
         Some(DataObject {
             content: row.content,
             partition: at.partition,
@@ -223,7 +223,7 @@ impl State {
             },
             _ => Vec::new(),
         };
-        let is_kept = |id| self.kept(id).is_some_and(|row| row.class == ObjectClass::Data);
+        let is_kept = |id| self.deleted.kept(id).is_some_and(|row| row.class == ObjectClass::Data);
         let objects = ids.into_iter().map(|id| (id, self.data_object(id), is_kept(id))).collect();
         DataBefore { objects, is_value_write }
     }
@@ -232,7 +232,7 @@ impl State {
     pub(crate) fn data_changes(&mut self, before: DataBefore) -> Vec<DataChange> {
         let mut changes = Vec::new();
         for (id, old, was_kept) in before.objects {
-            if was_kept && self.kept(id).is_none() {
+            if was_kept && self.deleted.kept(id).is_none() {
                 changes.push(DataChange::Purged(id));
             }
             let mut new = self.data_object(id);

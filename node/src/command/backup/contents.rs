@@ -28,11 +28,11 @@ pub(crate) async fn inspect(
     let mut backup = verify_backup(&options.file, &options.recovery_key)?;
     let state = backup.state();
     let deleted = state.contents().count().saturating_sub(state.object_count());
-    let partitions = output::names(state.partitions().map(|(_, row)| &row.name));
+    let partitions = output::names(state.partitions().iter().map(|(_, row)| &row.name));
     let mut text = format!(
         "the backup is intact: {}\npartitions: {}, deleted objects that are kept: {deleted}",
         describe_backup(&backup.summary()),
-        state.partitions().count()
+        state.partitions().iter().count()
     );
     let locked = state.lock().current().map(|smk| smk.to_string());
     text.extend(locked.iter().map(|smk| format!("\nthe group is locked, with the locked SMK {smk}")));

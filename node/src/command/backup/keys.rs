@@ -131,7 +131,7 @@ impl<'a> KeyRestore<'a> {
         let state = self.backup.state();
         let is_recorded = |old: &BackupObject| {
             state.records_uses_of(old.name.object)
-                || state.partition_named(&old.partition).is_ok_and(|(id, _)| state.records_uses_in(id))
+                || state.partitions().named(&old.partition).is_ok_and(|(id, _)| state.records_uses_in(id))
         };
         let source = Some(keyraft_protocol::RestoreSource {
             backup: self.backup.summary(),

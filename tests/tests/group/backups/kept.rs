@@ -98,7 +98,7 @@ async fn purged_key_leaves_all_data_directories_and_a_kept_one_survives_a_backup
         delete(&objects(socket, STEP_LIMIT), key).await.expect("is deleted");
     }
     let envelope = stop_and_read_envelope(&mut group, 2, |state| {
-        state.kept(purged.token_object()).expect("is kept").content
+        state.deleted().kept(purged.token_object()).expect("is kept").content
     })
     .await;
     for member in &group.members {
@@ -184,7 +184,7 @@ async fn backup_ends_with_its_connection_and_is_reported_while_it_holds_up_an_er
     let socket = group.members[0].socket.clone();
     let key = create_at(&socket, "purged", AES).await.expect("is created");
     delete(&objects(&socket, STEP_LIMIT), &key).await.expect("is deleted");
-    let name = |state: &State| state.kept(key.token_object()).expect("is kept").content;
+    let name = |state: &State| state.deleted().kept(key.token_object()).expect("is kept").content;
     let envelope = stop_and_read_envelope(&mut group, 1, name).await;
     group.start(1).await;
     group.wait_in_sync().await;

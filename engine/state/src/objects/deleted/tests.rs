@@ -78,7 +78,8 @@ fn create(state: &mut State, user: u32, bytes: usize) -> ObjectId {
 }
 
 fn delete(state: &mut State, user: u32, id: ObjectId) -> Outcome {
-    let kind = if state.placement(id).protected { DeletionKind::Forced } else { DeletionKind::Ordinary };
+    let kind =
+        if state.partitions.placement(id).protected { DeletionKind::Forced } else { DeletionKind::Ordinary };
     change(state, user, ObjectChange::Remove { objects: vec![id], at: UnixMillis(1), kind })
 }
 
@@ -96,7 +97,7 @@ fn restore(state: &mut State, deleted: ObjectId) -> Result<ObjectId, Rejection> 
 }
 
 fn age(state: &mut State, elapsed_ms: u64) {
-    apply(state, Command::AgeKept { since: state.kept_marks().aged, elapsed_ms });
+    apply(state, Command::AgeKept { since: state.deleted.marks().aged, elapsed_ms });
 }
 
 /// At the level of release 0.3.0, where the time of a kept object begins with its deletion.
@@ -122,14 +123,17 @@ fn restore_happens_once_keeps_the_protection_and_loses_nothing_if_it_is_aborted(
     delete(state, OPERATOR, old).expect("is deleted");
     finalize(state, true);
     assert_eq!(manage(state, Delete), Err(KeepsDeleted(ca(), 1).into()));
-    assert_eq!(state.kept_in(PartitionId::DEFAULT, old), Err(NotKept(old).into()));
+    assert_eq!(state.deleted.kept_in(PartitionId::DEFAULT, old), Err(NotKept(old).into()));
     for is_done in [false, true] {
         let new = restore(state, old).expect("begins");
         assert_eq!(restore(state, old), Err(KeptBusy(old).into()));
         assert_eq!(manage(state, Purge(vec![old])), Err(KeptBusy(old).into()));
         (0..2).for_each(|_| age(state, KEEP_MS));
         finalize(state, is_done);
-        assert_eq!([state.content_in(CA, new).is_some(), state.placement(new).protected], [is_done; 2]);
+        assert_eq!(
+            [state.content_in(CA, new).is_some(), state.partitions.placement(new).protected],
+            [is_done; 2]
+        );
     }
     assert_eq!(restore(state, old), Err(NotKept(old).into()));
 }
@@ -139,14 +143,14 @@ fn only_time_after_the_deletion_counts_and_only_once() {
     let state = &mut group();
     let id = churn(state, 1, 3);
     age(state, 1000 * KEEP_MS);
-    let step = Command::AgeKept { since: state.kept_marks().aged, elapsed_ms: KEEP_MS - 1 };
+    let step = Command::AgeKept { since: state.deleted.marks().aged, elapsed_ms: KEEP_MS - 1 };
     apply(state, step.clone());
     apply(state, step);
-    assert_eq!(state.next_aging().map(|due| due.as_millis()), Some(1));
-    assert_eq!([0, 1].map(|elapsed_ms| state.expiring(elapsed_ms).count()), [0, 1]);
+    assert_eq!(state.deleted.next_aging().map(|due| due.as_millis()), Some(1));
+    assert_eq!([0, 1].map(|elapsed_ms| state.deleted.expiring(elapsed_ms).count()), [0, 1]);
     age(state, 1);
     assert_eq!(
-        (state.kept(id), state.next_aging(), state.kept_marks().expired),
+        (state.deleted.kept(id), state.deleted.next_aging(), state.deleted.marks().expired),
         (None, None, state.applied())
     );
 }
@@ -177,11 +181,11 @@ fn programs_of_operators_evict_no_manual_deletion_and_what_they_evict_is_erased(
         assert_eq!(change(state, OPERATOR, remove).is_ok(), before < SHARE);
     }
     let junk = Vec::from_iter((0..SHARE).map(|_| churn(state, OPERATOR, LARGE)));
-    assert_eq!(state.kept_marks().expired, LogIndex(0));
+    assert_eq!(state.deleted.marks().expired, LogIndex(0));
     let before = state.applied();
     churn(state, OPERATOR, LARGE);
-    assert!(state.kept(junk[0]).is_none() && state.kept_marks().expired > before);
-    assert!(all[..SHARE as usize].iter().all(|id| state.kept(*id).is_some()));
+    assert!(state.deleted.kept(junk[0]).is_none() && state.deleted.marks().expired > before);
+    assert!(all[..SHARE as usize].iter().all(|id| state.deleted.kept(*id).is_some()));
 }
 
 #[test]
@@ -204,7 +208,9 @@ fn busy_clients_leave_room_for_the_deletions_of_others() {
     for user in (1..=12).flat_map(|user| [user; SHARE as usize + 1]) {
         churn(state, user, LARGE);
     }
-    assert!(state.kept_usage(CA).bytes <= limits::KEPT_EACH_PARTITION_MAX.bytes / 2 + 12 * LARGE as u64);
+    assert!(
+        state.deleted.kept_usage(CA).bytes <= limits::KEPT_EACH_PARTITION_MAX.bytes / 2 + 12 * LARGE as u64
+    );
 }
 
 pub(crate) fn is_restored_beside_its_origin(level: FeatureLevel) -> bool {
@@ -251,7 +257,7 @@ proptest! {
             assert!(contents.is_sorted_by(|a, b| a.object < b.object));
             assert_eq!(contents.len(), state.content_count());
             let ids = contents.iter().map(|content| content.object);
-            let present = ids.filter(|id| state.kept(*id).is_some() || state.content_in(CA, *id).is_some());
+            let present = ids.filter(|id| state.deleted.kept(*id).is_some() || state.content_in(CA, *id).is_some());
             let mut present = Vec::from_iter(present.map(|id| origins[&id]));
             present.sort();
             assert!(present.iter().eq(&keys), "{present:?} instead of {keys:?}");
@@ -294,7 +300,8 @@ fn group_with_finality() -> State {
 #[test]
 fn every_partition_keeps_deleted_objects_for_a_week_unless_it_is_told_otherwise() {
     let state = &mut group_with_finality();
-    let seconds = |state: &State, id| state.partition(id).map(|partition| partition.keep_deleted_seconds);
+    let seconds =
+        |state: &State, id| state.partitions.get(id).map(|partition| partition.keep_deleted_seconds);
     assert_eq!(
         [PartitionId::DEFAULT, CA].map(|id| seconds(state, id)),
         [Some(7 * 86_400), Some(KEEP_MS / 1000)]
@@ -309,13 +316,16 @@ fn object_neither_expires_nor_is_purged_before_its_deletion_is_final() {
     let state = &mut group_with_finality();
     let id = churn(state, 1, 3);
     (0..3).for_each(|_| age(state, KEEP_MS));
-    assert_eq!((manage(state, Purge(vec![id])), state.next_aging()), (Err(KeptBusy(id).into()), None));
+    assert_eq!(
+        (manage(state, Purge(vec![id])), state.deleted.next_aging()),
+        (Err(KeptBusy(id).into()), None)
+    );
     assert_eq!(codec::decode(&codec::encode(&*state).expect("encodes"), 1 << 20).as_ref(), Ok(&*state));
     apply(state, Command::ConfirmRevocations { members: [MemberId(1)].into(), up_to: state.applied() });
     assert_eq!(manage(&mut state.clone(), Purge(vec![id])), Ok(()));
     for (elapsed_ms, is_kept) in [(KEEP_MS, true), (KEEP_MS - 1, true), (1, false)] {
         age(state, elapsed_ms);
-        assert_eq!(state.kept(id).is_some(), is_kept);
+        assert_eq!(state.deleted.kept(id).is_some(), is_kept);
     }
 }
 
@@ -332,9 +342,13 @@ fn only_keys_push_a_key_out_and_that_is_counted() {
         finalize(state, true);
     }
     assert_eq!(
-        (state.kept(key).is_some(), state.kept_usage(CA).objects, state.evicted_keys()),
+        (
+            state.deleted.kept(key).is_some(),
+            state.deleted.kept_usage(CA).objects,
+            state.deleted.evicted_keys()
+        ),
         (true, SHARE + 1, 0)
     );
     (0..SHARE).for_each(|_| _ = churn(state, 1, LARGE));
-    assert_eq!((state.kept(key), state.evicted_keys()), (None, 1));
+    assert_eq!((state.deleted.kept(key), state.deleted.evicted_keys()), (None, 1));
 }
