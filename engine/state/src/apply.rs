@@ -1,9 +1,11 @@
 //! Applies a command: dispatches it to the code for its kind, and checks what is common to all.
 
 use super::{
-    Author, Authorship, Command, CommandResult, Effects, LeaveReason, ObjectChange, PinChange, Refusal,
-    Rejection, RequestContext, RequestState, State,
+    Author, Authorship, Command, CommandResult, Effects, LeaveReason, PinChange, Refusal, Rejection,
+    RequestContext, RequestState, State,
 };
+use crate::objects::writer::ObjectWriter;
+use crate::values::DataBefore;
 use keyraft_core::domain::{
     ClientRole, GroupOption, KeyIssuer, LogIndex, OperatorRole, PartitionId, Principal,
 };
@@ -19,12 +21,12 @@ pub(super) fn apply(state: &mut State, index: LogIndex, command: Command) -> Eff
         return Effects::default();
     }
     state.applied = index;
-    let before = state.data_before(&command);
+    let before = DataBefore::of(state, &command);
     let mut effects = dispatch(state, index, command).unwrap_or_else(|rejection| Effects {
         outcome: CommandResult::Rejected(rejection),
         ..Effects::default()
     });
-    effects.data_changes = state.data_changes(before);
+    effects.data_changes = before.changes(state);
     if effects.group_data_changed {
         state.access.changed = index;
     }
@@ -100,10 +102,13 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::EnterInSync { member } => state.enter_in_sync(index, member),
         Command::ReachInSync { member, reached } => state.reach_in_sync(index, member, reached),
         Command::LeaveInSync { member, reason } => state.members.leave_in_sync(index, member, reason),
-        Command::ReserveIds { member, count } => state.reserve_ids(member, count),
+        Command::ReserveIds { member, count } => {
+            state.member(member).ok_or(Rejection::NoSuchMember(member))?;
+            state.object_ids.reserve(member, count)
+        }
         Command::ChangeObjects { request, author, change } => {
             let author = state.author_with_role(author, ClientRole::Officer)?;
-            change_objects(state, index, request, author, change)
+            ObjectWriter { state, request: &request, author: &author }.apply(change)
         }
         Command::RetireLabels(author, labels) => state.retire_labels(&author, labels),
         Command::Finalize { finalizations } => state.finalize(index, finalizations),
@@ -155,38 +160,6 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::CompareFailed { request, object, version } => {
             state.record_failed_comparison(index, &request, object, version)
         }
-    }
-}
-
-fn change_objects(
-    state: &mut State,
-    index: LogIndex,
-    request: RequestContext,
-    author: Author,
-    change: ObjectChange,
-) -> Applied {
-    match change {
-        ObjectChange::Create { objects, protected } => {
-            state.create_objects(index, &request, &author, objects, protected)
-        }
-        ObjectChange::CreateRecorded { objects, protected } => state
-            .create_objects(index, &request, &author, objects, protected)
-            .inspect(|created| state.record_uses_of_created(created)),
-        ObjectChange::Replace(object) => state.replace_object(index, &request, &author, object),
-        ObjectChange::Restrict { object, locks } => state.restrict_object(&request, &author, object, locks),
-        ObjectChange::RestrictProtected { object, locks } => {
-            state.restrict_protected_object(&request, &author, object, locks)
-        }
-        ObjectChange::Remove { objects, kind, at } => {
-            state.delete_objects(index, &request, &author, objects, kind, at)
-        }
-        ObjectChange::Destroy(object, kind, tombstone) => {
-            state.destroy_object(&request, &author, object, kind, tombstone)
-        }
-        ObjectChange::Restore { deleted, objects } => {
-            state.restore_objects(&request, &author, &deleted, objects)
-        }
-        ObjectChange::Value(write) => state.write_value(&request, &author, write),
     }
 }
 

@@ -213,10 +213,7 @@ pub struct State {
     objects: OrdMap<ObjectId, Object>,
     recorded_uses: partitions::recorded_uses::RecordedUses,
     pending: OrdSet<RequestId>,
-    /// The lowest id that was never reserved.
-    next_object: u64,
-    /// Reserved ids that are not used yet, by the primary that reserved them.
-    reserved: OrdMap<MemberId, OrdSet<ObjectId>>,
+    object_ids: objects::ids::ObjectIds,
     partitions: partitions::Partitions,
     quotas: Quotas,
     deleted: objects::deleted::Deleted,
@@ -330,7 +327,7 @@ impl State {
     /// True if the group no longer waits for peers. One that was in use before it got peers never does.
     pub fn has_formed(&self) -> bool {
         self.is_marked_formed
-            || self.next_object > 1
+            || self.object_ids.next > 1
             || self.applications().all().next().is_some()
             || self.access().operators().next().is_some()
     }

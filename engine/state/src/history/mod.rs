@@ -147,7 +147,7 @@ impl State {
         let (history, digest) = (&mut self.history, chain(previous, entry.digest));
         insert_bounded(&mut history.digests, index, digest, HISTORY_DIGESTS_MAX);
         if entry.is_random || term != history.term || history.marks.is_empty() {
-            let mark = Mark { digest, next_object: ObjectId(self.next_object) };
+            let mark = Mark { digest, next_object: ObjectId(self.object_ids.next) };
             insert_bounded(&mut history.marks, index, mark, HISTORY_MARKS_MAX);
         }
         history.term = term;

@@ -70,8 +70,8 @@ impl State {
         next.vacate_places_of_lost(self, survivor, &info);
         next.access.changed = applied;
         next.next_member += FORCED_MEMBER_GAP;
-        next.next_object += FORCED_GAP;
-        next.reserved = OrdMap::new();
+        next.object_ids.next += FORCED_GAP;
+        next.object_ids.reserved = OrdMap::new();
         next.invites = OrdMap::new();
         next.approvals_mut().drop_requests();
         next.history = Default::default();
@@ -94,7 +94,7 @@ impl State {
         if mutant::is_on(Mutant::TrustObjectIds) {
             return;
         }
-        self.next_object = first_object_id(self.next_object, for_objects);
+        self.object_ids.next = first_object_id(self.object_ids.next, for_objects);
         let last = &mut self.partitions.last.0;
         *last += for_partitions % (PARTITION_ID_MAX.saturating_sub(*last) / PARTITION_GAP_DIVISOR + 1);
     }
@@ -106,7 +106,7 @@ impl State {
         self.rotation.confirmed.clear();
         self.record_admitted_generation(member);
         self.next_member = next_member;
-        self.next_object = next_object;
+        self.object_ids.next = next_object;
         self.objects = objects.into_iter().map(|object| (object.content.object, object)).collect();
     }
 
@@ -166,7 +166,7 @@ mod tests {
         let after = |random: u32| {
             let mut state = group_of_three();
             state.skip_random_ids(UnixMillis(0), random.into(), random);
-            (state.next_object, state.partitions.last.0)
+            (state.object_ids.next, state.partitions.last.0)
         };
         let [one, other] = [1000, u32::MAX].map(after);
         assert!(one.0 != other.0 && one.1 != other.1 && other.1 < PARTITION_ID_MAX / 2);

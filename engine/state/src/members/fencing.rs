@@ -116,9 +116,9 @@ mod tests {
         assert_eq!(next.member(MemberId(3)).expect("is there").info, info("new"));
         assert_eq!(next.in_sync(), [MemberId(3)].into(), "even if the survivor was not in sync");
         assert_eq!((next.members().count(), next.applied()), (1, applied));
-        assert!(next.invite(id).is_none() && next.reserved.is_empty());
+        assert!(next.invite(id).is_none() && next.object_ids.reserved.is_empty());
         assert!(next.fence().is_some_and(|fence| fence.unconfirmed.is_empty()));
-        assert_eq!(next.next_object, state.next_object + FORCED_GAP);
+        assert_eq!(next.object_ids.next, state.object_ids.next + FORCED_GAP);
         assert_eq!(next.options(), state.options());
         assert_eq!(state.survived_by(MemberId(9), info("new"), applied), None);
         assert_eq!(State::default().survived_by(MemberId(1), info("new"), applied), None);

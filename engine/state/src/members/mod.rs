@@ -158,7 +158,7 @@ impl State {
         self.members.insert(FIRST_MEMBER, Member::new(info, SyncState::InSync, ServingRole::Active, index));
         self.record_admitted_generation(FIRST_MEMBER);
         self.next_member = FIRST_MEMBER.0 + 1;
-        self.next_object = 1;
+        self.object_ids.next = 1;
         Ok(members_changed())
     }
 
@@ -257,7 +257,7 @@ impl State {
         let removed = self.members.remove(&id).ok_or(Rejection::NoSuchMember(id))?;
         self.vacate_places(id, &removed.info.name);
         self.lock_mut().accepted_names.remove(&removed.info.name);
-        self.reserved.remove(&id);
+        self.object_ids.reserved.remove(&id);
         self.invites = OrdMap::new();
         self.forget_fence_of(id);
         self.record_former_member(id);

@@ -48,8 +48,8 @@ impl State {
 
     /// Describes a backup of this state.
     pub fn backup_point(&self, created: UnixMillis) -> BackupPoint {
-        let unused = self.reserved.values().flatten().copied().collect();
-        BackupPoint { created, index: self.applied, next_object: ObjectId(self.next_object), unused }
+        let unused = self.object_ids.reserved.values().flatten().copied().collect();
+        BackupPoint { created, index: self.applied, next_object: ObjectId(self.object_ids.next), unused }
     }
 
     /// Records the backup from which this state was read.
@@ -80,7 +80,7 @@ impl State {
 
     pub(crate) fn record_backup(&mut self, point: BackupPoint) -> Applied {
         if point.index > self.applied
-            || point.next_object.0 > self.next_object
+            || point.next_object.0 > self.object_ids.next
             || point.unused.last() >= Some(&point.next_object)
             || point.unused.len() > limits::MEMBERS_MAX * limits::RESERVED_IDS_MAX
         {

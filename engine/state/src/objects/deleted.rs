@@ -3,19 +3,14 @@
 //! Invariants: an object is kept from the entry that deletes it, so it is also in `objects`, with the same envelope,
 //! until that is finalized. It stays kept until a restore is finalized, and nothing else removes it meanwhile.
 
-use crate::apply::{Applied, malformed};
 use crate::objects::kept::{KeptObject, KeptTable, Pool, Scope};
-use crate::released::Rule;
-use crate::{
-    Author, CommandResult, DeletionKind, Effects, NewObject, Object, PartitionRejection, Phase, Placement,
-    Rejection, RequestContext, State,
-};
+use crate::{Author, DeletionKind, Effects, Object, PartitionRejection, Phase, Placement, Rejection, State};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ContentKey, Feature, LogIndex, ObjectId, PartitionId, QuotaUsage, RequestId};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -109,6 +104,10 @@ impl Deleted {
         {
             kept.update(id, |row| row.awaits_finality = None);
         }
+    }
+
+    pub(crate) fn begin_restore(&mut self, id: ObjectId, request: RequestId) {
+        self.kept.update(id, |row| row.restoring = Some(request));
     }
 
     /// Ends a creation, in case it is a restore.
@@ -235,48 +234,6 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn restore_objects(
-        &mut self,
-        request: &RequestContext,
-        author: &Author,
-        deleted: &[ObjectId],
-        objects: Vec<NewObject>,
-    ) -> Applied {
-        if !author.who.is_operator()
-            || [deleted.len(), BTreeSet::from_iter(deleted).len()] != [objects.len(); 2]
-        {
-            return Err(malformed("an operator restores one deleted object, or two different ones"));
-        }
-        let mut protections = Vec::new();
-        for (old, new) in deleted.iter().zip(&objects) {
-            match self.deleted.kept_in(author.partition, *old) {
-                Ok(row) if row.restoring.is_some() => return Err(PartitionRejection::KeptBusy(*old).into()),
-                Ok(row)
-                    if !self.follows(Rule::EqualOrigins)
-                        && self.objects_with_origin(row.origin).next().is_some() =>
-                {
-                    return Err(malformed(
-                        "the key was already restored from a backup: see 'keyraft key list'",
-                    ));
-                }
-                Ok(row) => protections.push((new.content.object, row.protected)),
-                Err(gone) => {
-                    self.mark_late_envelope();
-                    return Ok(Effects { outcome: CommandResult::Rejected(gone), ..Effects::default() });
-                }
-            }
-        }
-        let effects = self.create_objects(self.applied, request, author, objects, false)?;
-        for (old, (new, protected)) in deleted.iter().zip(protections) {
-            // Otherwise a backup would restore the same key a second time.
-            self.record_origins(vec![(new, self.origin(*old))]);
-            self.deleted.kept.update(*old, |row| row.restoring = Some(request.id));
-            self.place(new, Placement { protected, creator_owns: false, ..self.partitions.placement(new) });
-            self.record_uses_of(new, self.records_uses_of(*old));
-        }
-        Ok(effects)
-    }
-
     pub(crate) fn purge_objects(
         &mut self,
         partition: PartitionId,
@@ -305,7 +262,7 @@ impl State {
     }
 
     /// The current entry has an envelope of an object that a purge may have overtaken, so it has to be erased too.
-    fn mark_late_envelope(&mut self) {
+    pub(crate) fn mark_late_envelope(&mut self) {
         let KeptMarks { purged, expired, .. } = &mut self.deleted.marks;
         for mark in [purged, expired].into_iter().filter(|mark| mark.0 > 0) {
             *mark = self.applied;

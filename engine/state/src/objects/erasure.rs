@@ -1,8 +1,8 @@
 //! The earlier versions of keys that have lost a permission. Each member erases them from its files, because the envelope of
 //! a key that was locked later still has that key under an SMK that tokens hand on.
 
-use crate::apply::{Applied, malformed};
-use crate::{Author, NewObject, Rejection, RequestContext, State, shared};
+use crate::apply::malformed;
+use crate::{Rejection, State, shared};
 use imbl::OrdMap;
 use keyraft_core::domain::{LogIndex, MemberId, ObjectId};
 use serde::{Deserialize, Serialize};
@@ -61,38 +61,7 @@ impl State {
         locked.is_some_and(|index| self.members.keys().any(|member| self.erasure.erased_by(*member) < *index))
     }
 
-    pub(crate) fn restrict_object(
-        &mut self,
-        request: &RequestContext,
-        author: &Author,
-        object: NewObject,
-        locks: bool,
-    ) -> Applied {
-        let id = object.content.object;
-        let effects = self.replace_object(self.applied, request, author, object)?;
-        self.record_restriction(id, locks);
-        Ok(effects)
-    }
-
-    /// Only the primary can see that the new version differs in nothing else than being unextractable.
-    pub(crate) fn restrict_protected_object(
-        &mut self,
-        request: &RequestContext,
-        author: &Author,
-        object: NewObject,
-        locks: bool,
-    ) -> Applied {
-        let id = object.content.object;
-        self.check_next_version(request, author, &object)?;
-        if !author.who.is_operator() {
-            self.check_unprotected(author.partition, id)?;
-        }
-        let effects = self.store_next_version(self.applied, request, author, object)?;
-        self.record_restriction(id, locks);
-        Ok(effects)
-    }
-
-    fn record_restriction(&mut self, id: ObjectId, locks: bool) {
+    pub(crate) fn record_restriction(&mut self, id: ObjectId, locks: bool) {
         let index = self.applied;
         self.erasure.restricted = index;
         if locks {

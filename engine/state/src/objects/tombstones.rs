@@ -1,8 +1,7 @@
 //! The last destroyed objects of KMIP clients, so that a client can tell a destroyed key from a wrong identifier. Each
 //! partition has its own bound, and none displaces those of a partition that has fewer.
 
-use crate::apply::Applied;
-use crate::{Author, DeletionKind, RequestContext, State, shared};
+use crate::{State, shared};
 use imbl::OrdMap;
 use keyraft_core::domain::{LogIndex, ObjectId, PartitionId, Tombstone};
 use keyraft_core::limits::{KMIP_GROUP_TOMBSTONES_MAX, KMIP_TOMBSTONES_MAX};
@@ -21,7 +20,7 @@ impl Tombstones {
         self.0.range((partition, LogIndex(0))..=(partition, LogIndex(u64::MAX)))
     }
 
-    fn add(&mut self, position: Position, row: (ObjectId, Tombstone)) {
+    pub fn add(&mut self, position: Position, row: (ObjectId, Tombstone)) {
         self.0.insert(position, row);
         self.keep_newest(position.0, KMIP_TOMBSTONES_MAX);
         if self.0.len() > KMIP_GROUP_TOMBSTONES_MAX {
@@ -48,21 +47,6 @@ impl State {
     /// What a partition remembers of an object that was destroyed in it.
     pub fn tombstone(&self, partition: PartitionId, object: ObjectId) -> Option<Tombstone> {
         self.tombstones.of(partition).find_map(|(_, (id, tombstone))| (*id == object).then_some(*tombstone))
-    }
-
-    pub(crate) fn destroy_object(
-        &mut self,
-        request: &RequestContext,
-        author: &Author,
-        object: ObjectId,
-        kind: DeletionKind,
-        tombstone: Tombstone,
-    ) -> Applied {
-        let effects = self.delete_objects(self.applied, request, author, vec![object], kind, tombstone.at)?;
-        if effects.objects.contains(&object) {
-            self.tombstones.add((author.partition, self.applied), (object, tombstone));
-        }
-        Ok(effects)
     }
 }
 

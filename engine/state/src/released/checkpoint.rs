@@ -6,6 +6,7 @@ use crate::access::clients::Clients;
 use crate::access::partition_pins::PartitionPins;
 use crate::history::History;
 use crate::members::Members;
+use crate::objects::ids::ObjectIds;
 use crate::objects::tombstones::Tombstones;
 use crate::partitions::Partitions;
 use crate::smk::recovery_keys::RecoveryChanges;
@@ -126,7 +127,7 @@ released_parts! {
         level: _, history: _, erasure: _, revisions: _, is_marked_formed: _, recovery: _, recorded_uses: _,
         suspension: _, suspended_operators: _, former_members: _, admissions: _,
         applied, group, options, members: Members(members), next_member, invites, fence, vacancies, objects, pending,
-        next_object, reserved,
+        object_ids: ObjectIds { next: next_object, reserved },
         requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
         approvals: _, operator_limits: _, tombstones: _, finality: _, key_uses: _,
         access: Access {
@@ -269,7 +270,7 @@ mod tests {
     #[test]
     fn forged_length_of_any_part_is_refused() {
         let mut state = State { level: Level(FeatureLevel(8)), ..State::default() };
-        state.reserved.insert(MemberId(1), OrdSet::new());
+        state.object_ids.reserved.insert(MemberId(1), OrdSet::new());
         let valid = bytes(&state);
         for at in 1..valid.len() {
             let forged = [&valid[..at], &[253, 0, 0, 0, 0, 0, 0, 0, 1], &valid[at + 1..]].concat();

@@ -287,7 +287,7 @@ impl State {
     fn lock_new_group(&mut self, locked: TaggedSmk, at: UnixMillis) -> Result<(), Rejection> {
         self.check_purpose(CeremonyPurpose::Lock)?;
         check_lengths(locked.smk.parts())?;
-        let is_new = self.next_object == 1 && self.members.len() == 1 && self.smks.len() == 1;
+        let is_new = self.object_ids.next == 1 && self.members.len() == 1 && self.smks.len() == 1;
         let generation = self.generation().filter(|_| is_new).ok_or(Rejection::AlreadyBootstrapped)?;
         let members = self.required();
         let lock = self.lock_mut();

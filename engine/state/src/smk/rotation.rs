@@ -7,7 +7,7 @@
 pub(crate) mod tests;
 
 use crate::apply::{Applied, malformed};
-use crate::objects::check_envelope;
+use crate::objects::writer::check_envelope;
 use crate::{Effects, Installation, MemberCopy, Rejection, RotationChange, Smk, State};
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;

@@ -159,7 +159,7 @@ fn command(state: &State, step: &Step) -> Command {
         Step::Leave(m) => Command::LeaveInSync { member: MemberId(m), reason: LeaveReason::Unreachable },
         Step::Reserve(m, count) => Command::ReserveIds { member: MemberId(m), count },
         Step::Put { client, sequence, watermark, parameters, ids, public, excluded } => {
-            let free_ids: Vec<ObjectId> = state.reserved.values().flatten().copied().collect();
+            let free_ids: Vec<ObjectId> = state.object_ids.reserved.values().flatten().copied().collect();
             let object = |pick: u8| {
                 let id = free_ids.get(usize::from(pick) % 8).copied().unwrap_or(ObjectId(pick.into()));
                 let generation = state.generation().unwrap_or_default();

@@ -18,10 +18,11 @@ pub use revisions::Revisions;
 
 use crate::apply::{Applied, malformed};
 use crate::command::FIRST_VERSION;
+use crate::objects::writer::ObjectWriter;
 use crate::released::Rule;
 use crate::{
-    Author, Command, CommandResult, DeletionKind, Effects, FinalizationResult, NewObject, ObjectChange,
-    Phase, Rejection, RequestContext, RequestState, State,
+    Command, DeletionKind, Effects, FinalizationResult, NewObject, ObjectChange, Phase, Rejection,
+    RequestState, State,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
@@ -58,6 +59,69 @@ pub enum ValueAction {
     Nothing(ValueOutcome),
 }
 
+impl ValueWrite {
+    pub(crate) fn apply(self, writer: &mut ObjectWriter<'_>) -> Applied {
+        let Self { basis, generation, bucket, is_unconditional_put, action } = self;
+        let state = &*writer.state;
+        if bucket >= VALUE_BUCKETS || writer.request.id.sequence == 0 {
+            return Err(malformed("a value's bucket or its request is out of range"));
+        }
+        // Buckets of different generations cannot be compared.
+        if Some(generation) != state.generation() {
+            return Err(Rejection::StaleGeneration(generation));
+        }
+        if state.revisions.may_have_changed(writer.author.partition, bucket, basis, is_unconditional_put) {
+            return Err(Rejection::NameChanged);
+        }
+        let (index, revision) = (state.applied, state.revisions.at(state.applied));
+        let (outcome, effects) = match action {
+            ValueAction::Put(new) => {
+                let object = new.content.object;
+                (ValueOutcome::Changed { revision, object }, put(writer, new)?)
+            }
+            ValueAction::Delete(objects, at) => {
+                let object = *objects.first().ok_or_else(|| malformed("a deletion names no object"))?;
+                (ValueOutcome::Changed { revision, object }, delete(writer, objects, at)?)
+            }
+            ValueAction::Nothing(outcome) => (outcome, Effects::default()),
+        };
+        if !effects.objects.is_empty() {
+            writer.state.revisions.note_write(bucket, index);
+        }
+        Ok(Effects { outcome: writer.record_result(RequestState::Value(outcome)).outcome, ..effects })
+    }
+}
+
+fn put(writer: &mut ObjectWriter<'_>, new: NewObject) -> Applied {
+    if new.class != ObjectClass::Data {
+        return Err(malformed("a value is a data object"));
+    }
+    if new.content.version != FIRST_VERSION {
+        return writer.replace(new);
+    }
+    let effects = writer.create(vec![new], false)?;
+    // No token imports a data object, so there is nobody to wait for.
+    let done = FinalizationResult::Done { holders: BTreeSet::new(), excluded: BTreeMap::new() };
+    let index = writer.state.applied;
+    writer.state.finalize_one(index, writer.request.id, done);
+    Ok(effects)
+}
+
+fn delete(writer: &mut ObjectWriter<'_>, objects: Vec<ObjectId>, at: UnixMillis) -> Applied {
+    let (state, author) = (&mut *writer.state, writer.author);
+    for id in &objects {
+        let object = state.data_object(*id).filter(|object| object.partition == author.partition);
+        object.ok_or(Rejection::NoSuchObject(*id))?;
+        state.check_unprotected(author.partition, *id)?;
+    }
+    if !mutant::is_on(Mutant::KeepDeletedValue) {
+        state.keep_objects(author, &objects, DeletionKind::Ordinary, at, false)?;
+        state.remove_objects(&objects);
+    }
+    state.revisions.note_delete(author.partition, state.applied);
+    Ok(Effects { objects, ..Effects::default() })
+}
+
 /// A finalized data object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataObject {
@@ -83,6 +147,78 @@ pub(crate) struct DataBefore {
     /// Each with whether it was a kept data object.
     objects: Vec<(ObjectId, Option<DataObject>, bool)>,
     is_value_write: bool,
+}
+
+impl DataBefore {
+    /// A rewrap changes no object, and a creation shows with its finalization.
+    pub fn of(state: &State, command: &Command) -> Self {
+        let mut is_value_write = false;
+        let ids = match command {
+            Command::ChangeObjects { change, .. } => match change {
+                ObjectChange::Create { .. }
+                | ObjectChange::CreateRecorded { .. }
+                | ObjectChange::Restore { .. } => Vec::new(),
+                ObjectChange::Replace(object)
+                | ObjectChange::Restrict { object, .. }
+                | ObjectChange::RestrictProtected { object, .. } => {
+                    vec![object.content.object]
+                }
+                ObjectChange::Remove { objects, .. } => objects.clone(),
+                ObjectChange::Destroy(object, ..) => vec![*object],
+                ObjectChange::Value(write) => {
+                    is_value_write = true;
+                    match &write.action {
+                        ValueAction::Put(object) => vec![object.content.object],
+                        ValueAction::Delete(objects, _) => objects.clone(),
+                        ValueAction::Nothing(_) => Vec::new(),
+                    }
+                }
+            },
+            Command::Finalize { finalizations } => {
+                let pending = finalizations.iter().flat_map(|end| state.objects_of(end.request));
+                pending.filter(|(_, row)| row.class == ObjectClass::Data).map(|(id, _)| id).collect()
+            }
+            Command::Manage { change, .. } => match &**change {
+                ManagementChange::Partition(_, change) => PartitionChange::objects(change).to_vec(),
+                _ => Vec::new(),
+            },
+            _ => Vec::new(),
+        };
+        let is_kept = |id| state.deleted.kept(id).is_some_and(|row| row.class == ObjectClass::Data);
+        let objects = ids.into_iter().map(|id| (id, state.data_object(id), is_kept(id))).collect();
+        Self { objects, is_value_write }
+    }
+
+    /// What the entry that was just applied has done to data objects. It marks their partitions.
+    pub fn changes(self, state: &mut State) -> Vec<DataChange> {
+        let mut changes = Vec::new();
+        for (id, old, was_kept) in self.objects {
+            if was_kept && state.deleted.kept(id).is_none() {
+                changes.push(DataChange::Purged(id));
+            }
+            let mut new = state.data_object(id);
+            if new == old {
+                continue;
+            }
+            if state.follows(Rule::Revisions) && new.is_some() {
+                state.revisions.last_write = state.applied;
+            }
+            if state.follows(Rule::Revisions) && !self.is_value_write {
+                for object in old.iter().chain(&new) {
+                    state.revisions.note_other_change(object.partition, object.protected, state.applied);
+                }
+                // For its new partition, a moved value is a new one.
+                if let Some(moved) =
+                    new.as_mut().filter(|new| old.is_some_and(|old| old.partition != new.partition))
+                    && let Some(row) = state.objects.get_mut(&id)
+                {
+                    (row.index, moved.index) = (state.applied, state.applied);
+                }
+            }
+            changes.push(new.map_or(DataChange::Deleted(id), DataChange::Set));
+        }
+        changes
+    }
 }
 
 impl State {
@@ -120,142 +256,7 @@ impl State {
         self.choose_own_revisions();
         // It may have been restored from a backup of a lower level. Its object ids are all that is random in such a state.
         if self.group().is_some_and(|group| group.epoch > ClusterEpoch(1)) {
-            self.revisions.skip(self.applied, self.next_object.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            self.revisions.skip(self.applied, self.object_ids.next.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         }
-    }
-
-    pub(crate) fn write_value(
-        &mut self,
-        request: &RequestContext,
-        author: &Author,
-        write: ValueWrite,
-    ) -> Applied {
-        let ValueWrite { basis, generation, bucket, is_unconditional_put, action } = write;
-        if bucket >= VALUE_BUCKETS || request.id.sequence == 0 {
-            return Err(malformed("a value's bucket or its request is out of range"));
-        }
-        // Buckets of different generations cannot be compared.
-        if Some(generation) != self.generation() {
-            return Err(Rejection::StaleGeneration(generation));
-        }
-        if self.revisions.may_have_changed(author.partition, bucket, basis, is_unconditional_put) {
-            return Err(Rejection::NameChanged);
-        }
-        let (index, revision) = (self.applied, self.revisions.at(self.applied));
-        let (outcome, effects) = match action {
-            ValueAction::Put(new) => {
-                let object = new.content.object;
-                (ValueOutcome::Changed { revision, object }, self.put_value(request, author, new)?)
-            }
-            ValueAction::Delete(objects, at) => {
-                let object = *objects.first().ok_or_else(|| malformed("a deletion names no object"))?;
-                (ValueOutcome::Changed { revision, object }, self.delete_value(author, objects, at)?)
-            }
-            ValueAction::Nothing(outcome) => (outcome, Effects::default()),
-        };
-        if !effects.objects.is_empty() {
-            self.revisions.note_write(bucket, index);
-        }
-        let result = RequestState::Value(outcome);
-        self.requests.record(request, index, result.clone());
-        Ok(Effects { outcome: CommandResult::Request(result), ..effects })
-    }
-
-    fn put_value(&mut self, request: &RequestContext, author: &Author, new: NewObject) -> Applied {
-        if new.class != ObjectClass::Data {
-            return Err(malformed("a value is a data object"));
-        }
-        if new.content.version != FIRST_VERSION {
-            return self.replace_object(self.applied, request, author, new);
-        }
-        let effects = self.create_objects(self.applied, request, author, vec![new], false)?;
-        // No token imports a data object, so there is nobody to wait for.
-        let done = FinalizationResult::Done { holders: BTreeSet::new(), excluded: BTreeMap::new() };
-        self.finalize_one(self.applied, request.id, done);
-        Ok(effects)
-    }
-
-    fn delete_value(&mut self, author: &Author, objects: Vec<ObjectId>, at: UnixMillis) -> Applied {
-        for id in &objects {
-            let object = self.data_object(*id).filter(|object| object.partition == author.partition);
-            object.ok_or(Rejection::NoSuchObject(*id))?;
-            self.check_unprotected(author.partition, *id)?;
-        }
-        if !mutant::is_on(Mutant::KeepDeletedValue) {
-            self.keep_objects(author, &objects, DeletionKind::Ordinary, at, false)?;
-            self.remove_objects(&objects);
-        }
-        self.revisions.note_delete(author.partition, self.applied);
-        Ok(Effects { objects, ..Effects::default() })
-    }
-
-    /// What [`State::data_changes`] compares with. A rewrap changes no object, and a creation shows with its finalization.
-    pub(crate) fn data_before(&self, command: &Command) -> DataBefore {
-        let mut is_value_write = false;
-        let ids = match command {
-            Command::ChangeObjects { change, .. } => match change {
-                ObjectChange::Create { .. }
-                | ObjectChange::CreateRecorded { .. }
-                | ObjectChange::Restore { .. } => Vec::new(),
-                ObjectChange::Replace(object)
-                | ObjectChange::Restrict { object, .. }
-                | ObjectChange::RestrictProtected { object, .. } => {
-                    vec![object.content.object]
-                }
-                ObjectChange::Remove { objects, .. } => objects.clone(),
-                ObjectChange::Destroy(object, ..) => vec![*object],
-                ObjectChange::Value(write) => {
-                    is_value_write = true;
-                    match &write.action {
-                        ValueAction::Put(object) => vec![object.content.object],
-                        ValueAction::Delete(objects, _) => objects.clone(),
-                        ValueAction::Nothing(_) => Vec::new(),
-                    }
-                }
-            },
-            Command::Finalize { finalizations } => {
-                let pending = finalizations.iter().flat_map(|end| self.objects_of(end.request));
-                pending.filter(|(_, row)| row.class == ObjectClass::Data).map(|(id, _)| id).collect()
-            }
-            Command::Manage { change, .. } => match &**change {
-                ManagementChange::Partition(_, change) => PartitionChange::objects(change).to_vec(),
-                _ => Vec::new(),
-            },
-            _ => Vec::new(),
-        };
-        let is_kept = |id| self.deleted.kept(id).is_some_and(|row| row.class == ObjectClass::Data);
-        let objects = ids.into_iter().map(|id| (id, self.data_object(id), is_kept(id))).collect();
-        DataBefore { objects, is_value_write }
-    }
-
-    /// What the entry that was just applied has done to data objects. It marks their partitions.
-    pub(crate) fn data_changes(&mut self, before: DataBefore) -> Vec<DataChange> {
-        let mut changes = Vec::new();
-        for (id, old, was_kept) in before.objects {
-            if was_kept && self.deleted.kept(id).is_none() {
-                changes.push(DataChange::Purged(id));
-            }
-            let mut new = self.data_object(id);
-            if new == old {
-                continue;
-            }
-            if self.follows(Rule::Revisions) && new.is_some() {
-                self.revisions.last_write = self.applied;
-            }
-            if self.follows(Rule::Revisions) && !before.is_value_write {
-                for object in old.iter().chain(&new) {
-                    self.revisions.note_other_change(object.partition, object.protected, self.applied);
-                }
-                // For its new partition, a moved value is a new one.
-                if let Some(moved) =
-                    new.as_mut().filter(|new| old.is_some_and(|old| old.partition != new.partition))
-                    && let Some(row) = self.objects.get_mut(&id)
-                {
-                    (row.index, moved.index) = (self.applied, self.applied);
-                }
-            }
-            changes.push(new.map_or(DataChange::Deleted(id), DataChange::Set));
-        }
-        changes
     }
 }

@@ -1,6 +1,6 @@
 use super::*;
-use crate::Finalization;
 use crate::tests::fixtures::{apply, group_of_three, info, object, request_context};
+use crate::{Author, CommandResult, Finalization};
 use keyraft_core::codec;
 use keyraft_core::domain::{MemberId, Revision, Version};
 use keyraft_core::limits::FORCED_GAP;

@@ -66,7 +66,7 @@ fn version(state: &State, user: u32, id: ObjectId, version: u32, bytes: usize) -
 
 fn reserve(state: &mut State) -> ObjectId {
     apply(state, Command::ReserveIds { member: MemberId(1), count: 1 });
-    ObjectId(state.next_object - 1)
+    ObjectId(state.object_ids.next - 1)
 }
 
 fn create(state: &mut State, user: u32, bytes: usize) -> ObjectId {

@@ -117,8 +117,8 @@ fn stale(generation: u32) -> CommandResult {
 #[test]
 fn nothing_is_written_under_a_generation_that_a_former_member_knows() {
     let mut state = group();
-    let forced = state.survived_by(MemberId(1), info("one"), LogIndex(99)).expect("is a member");
-    let mut forced = State { reserved: state.reserved.clone(), ..forced };
+    let mut forced = state.survived_by(MemberId(1), info("one"), LogIndex(99)).expect("is a member");
+    forced.object_ids.reserved = state.object_ids.reserved.clone();
     let for_its_earlier_token = change(&mut forced, installation(3, &[1]));
     assert_eq!(for_its_earlier_token, CommandResult::Rejected(Rejection::RecipientChanged(MemberId(1))));
     confirm(&mut forced, &[1], 2);
