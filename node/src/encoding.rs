@@ -3,7 +3,7 @@
 use crate::exit::{CommandError, Result};
 use data_encoding::{BASE64, DecodeError, HEXLOWER_PERMISSIVE};
 pub use keyraft::operations::client_folder::authority_pem_with;
-pub(crate) use keyraft::operations::partitions::percent_encode;
+pub(crate) use keyraft::operations::percent_encode;
 use keyraft_core::text;
 pub use keyraft_core::text::to_pem;
 use zeroize::Zeroizing;

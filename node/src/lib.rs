@@ -20,7 +20,7 @@ pub mod engine; // creates, starts, checks and recovers a member
 pub mod exit; // exit codes and errors
 pub mod kms_plugin; // `keyraft kms-plugin`
 pub mod mechanism; // mechanisms by name
-pub mod member_client; // sends requests and retries them
+pub mod member_client; // how a command reaches its group
 pub mod output; // results as text and JSON
 pub mod process; // environment, core files and signals
 mod recovery_key; // the recovery key in a file, in shares or in a token

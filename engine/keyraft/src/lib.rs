@@ -218,7 +218,7 @@ mod keys;
 mod member; // a member in this process
 mod members; // the status, events, and changes of the members
 #[doc(hidden)]
-pub mod operations; // what `Admin` and the commands share
+pub mod operations; // what the commands use
 mod partitions;
 mod signers; // keys for rustls, rcgen and x509-cert
 mod status; // the status of a group

@@ -1,7 +1,7 @@
 //! The status of a group, as a program gets it.
 
 use crate::Verdict;
-use crate::operations::status::{Cause, Finding, MemberRow, StatusReport};
+use crate::group::status::{Cause, Finding, MemberRow, StatusReport};
 use keyraft_client::domain::{MemberId, ServingRole};
 use keyraft_client::protocol::GroupStatus;
 

@@ -54,10 +54,6 @@ fn new_key() -> Vec<u8> {
     pki::new_tls_key().expect("generates").to_vec()
 }
 
-fn refused(why: CommandError) -> ApiError {
-    ApiError::new(FailureKind::Refused, why)
-}
-
 impl Approvers {
     /// False until a step has tried to set a rule.
     pub fn exist(&self) -> bool {
@@ -70,7 +66,7 @@ impl Approvers {
 
     /// A restored group refuses the approvers' old keys, so they get new ones when they are first needed.
     async fn approve(&self, member: Requests<'_>, id: ApprovalId, approver: usize) -> Result<(), ApiError> {
-        let request = member.approval(id).await.map_err(refused)?.status.request;
+        let request = member.approval(id).await?.status.request;
         match member.request(typed::approve(id, self.sign(&request, approver))).await {
             Err(refusal) if refusal.kind == FailureKind::Refused && request.epoch > ClusterEpoch(1) => {
                 self.replace_key(member, approver).await?;
@@ -83,16 +79,14 @@ impl Approvers {
     /// The recovery key alone has to be enough for this.
     async fn replace_key(&self, member: Requests<'_>, approver: usize) -> Result<(), ApiError> {
         let (key, name) = (new_key(), NAMES[approver].parse().expect("is a name"));
-        let (objects, csr) =
-            (member.objects().map_err(refused)?, pki::signing_request(&key).expect("is valid"));
+        let (objects, csr) = (member.objects()?, pki::signing_request(&key).expect("is valid"));
         self.key(approver).replace(key);
         let replace = async || objects.certify(&name, &csr, &Certification::ReplaceOperator).await.map(drop);
         let id = match replace().await {
             Err(ApiError { approval: Some(id), .. }) => id,
             result => return result,
         };
-        let signed =
-            member.approval(id).await.map_err(refused)?.status.request.signed_bytes().expect("encodes");
+        let signed = member.approval(id).await?.status.request.signed_bytes().expect("encodes");
         for key in super::recovery_keys::all() {
             let approval =
                 Approval { public_key: key.public().to_vec(), signature: key.sign(&signed).expect("signs") };

@@ -56,9 +56,11 @@ pub(crate) trait Action {
                 Ok(view) if global.shows_state => {
                     Ok(super::own_lists::warn_if_unconfirmed(client, view).await)
                 }
-                Ok(view) => {
-                    super::report::with_problem(view, client.confirm_final().await.err(), global.json)
-                }
+                Ok(view) => super::report::with_problem(
+                    view,
+                    client.confirm_final().await.err().map(Into::into),
+                    global.json,
+                ),
                 result => result,
             }
         })
@@ -85,7 +87,7 @@ pub(crate) trait Action {
 /// Shows the whole request that a command has opened. Only JSON goes to standard output, where a script may expect a
 /// signature.
 async fn show_request(client: Requests<'_>, problem: CommandError, json: bool) -> CommandError {
-    let Some(id) = *client.member.unapproved.lock() else { return problem };
+    let Some(id) = client.member.take_unapproved() else { return problem };
     let Ok(row) = client.approval(id).await else { return problem };
     let view = crate::output::approval::request(&row);
     if !json {

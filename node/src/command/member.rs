@@ -5,8 +5,7 @@ mod remove; // removes a member, and asks about its machine
 
 use super::member_lookup::{find_member, vacant_places};
 use super::prelude::*;
-use keyraft::operations::members;
-use keyraft::operations::status::{self, gather::gather};
+use keyraft::operations::status;
 use keyraft_core::domain::{ManagementChange, Place, ServingRole};
 
 /// Manage members: list, roles, recovery, removal
@@ -129,7 +128,7 @@ impl Action for Member {
                     _ => (ServingRole::Standby, "a standby: it serves only while no active member does"),
                 };
                 let member = find_member(client, &one.member).await?;
-                members::set_serving_role(&client, member, serving_role).await?;
+                client.set_serving_role(member, serving_role).await?;
                 Ok(CommandOutput::done(format!("{member} is {meaning}")))
             }
             Self::Readmit(one) => {
@@ -150,7 +149,7 @@ async fn can_stop(client: Requests<'_>, member: &MemberName, json: bool) -> Resu
         let remedy = "'keyraft member list' shows the names and ids of the members";
         return Err(CommandError::new(Exit::NotFound, format!("there is no member {member}"), remedy));
     }
-    let result = status::can_stop(member, &gather(&client, group).await?.with_reports()?);
+    let result = status::can_stop(member, &client.gather_status(group).await?.with_reports()?);
     let problem =
         CommandError::new(Exit::CheckFailed, format!("{member} cannot stop now"), "see 'keyraft status'");
     with_problem(crate::status::show_can_stop(&result), (!result.can_stop).then_some(problem), json)

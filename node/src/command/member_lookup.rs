@@ -1,8 +1,6 @@
 //! What the commands about one member ask first: its id, what only it can do, and the places of former members.
 
 use super::prelude::*;
-use keyraft::operations::members::lost_with;
-use keyraft::operations::status::gather::places;
 use keyraft_core::domain::Places;
 
 /// The id of a member. It needs no quorum. An id is not checked, because it may belong to a removed member.
@@ -32,12 +30,12 @@ pub(crate) async fn find_optional_member(
 /// The places of the members, with the vacant ones.
 pub(crate) async fn vacant_places(client: Requests<'_>) -> Result<Places> {
     let group = client.status().await?;
-    Ok(places(&client, &group).await?)
+    Ok(client.places(&group).await?)
 }
 
 /// Prints and returns what only this member can do. A missing answer does not stop the command.
 pub(crate) async fn warn_if_last(client: Requests<'_>, group: &GroupStatus, member: MemberId) -> Vec<String> {
-    let warnings = lost_with(&client, group, member).await.unwrap_or_default();
+    let warnings = client.lost_with(group, member).await.unwrap_or_default();
     for warning in &warnings {
         eprintln!("warning: {warning}");
     }

@@ -137,6 +137,7 @@ impl Command {
     /// Executes it at this member, and returns its output.
     pub async fn execute(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let view = self.run(client, global).await?;
-        client.confirm_final().await.map(|()| view)
+        client.confirm_final().await?;
+        Ok(view)
     }
 }

@@ -42,7 +42,7 @@ pub(crate) async fn warn_if_unconfirmed(client: Requests<'_>, view: CommandOutpu
 /// The member's own list if it has no quorum. Otherwise the usual requests answer.
 pub(crate) async fn ask(client: Requests<'_>, request: OwnListRequest) -> Result<(Source, Option<OwnList>)> {
     // Members refuse an operator with a certificate until a quorum confirms it, which this waits for only briefly.
-    let is_remote = client.member.is_remote;
+    let is_remote = client.member.is_remote();
     let limit =
         if is_remote { client.limit.min(limits::QUORUM_WAIT + limits::ATTEMPT) } else { client.limit };
     match (Requests { limit, ..client }).request(typed::own_list(request)).await {

@@ -4,7 +4,7 @@ use super::prelude::*;
 use crate::engine::group_pin;
 use crate::output::name_value_table;
 use crate::secret::{SecretPurpose, SecretSource};
-use keyraft::operations::partitions::{self, token_uri};
+use keyraft::operations::token_uri;
 use keyraft_core::domain::{ClientRole, PartitionChange, PartitionSettings, QuotaUsage, Resource, Role};
 use keyraft_core::limits::KEEP_DELETED_MAX_SECONDS;
 use keyraft_protocol::{PartitionRow, SecretBytes};
@@ -140,7 +140,7 @@ impl Action for PartitionCommand {
 }
 
 async fn find_partition(client: Requests<'_>, name: &Name) -> Result<PartitionRow> {
-    partitions::find(&client, name).await?.ok_or_else(|| {
+    client.find_partition(name).await?.ok_or_else(|| {
         let what = format!("there is no partition '{name}'");
         CommandError::new(Exit::NotFound, what, "see 'keyraft partition list'")
     })
@@ -158,9 +158,9 @@ async fn create(
     settings: PartitionSettings,
     pins: Vec<(Role, SecretBytes)>,
 ) -> Result<CommandOutput> {
-    partitions::create(&client.objects()?, name, settings).await?;
+    client.create_partition(name, settings).await?;
     for (role, pin) in pins {
-        partitions::set_pin(&client, name.clone(), role, pin, Duration::ZERO).await.map_err(|failure| {
+        client.set_pin(name.clone(), role, pin, Duration::ZERO).await.map_err(|failure| {
             let problem = CommandError::from(failure);
             let what =
                 format!("the partition {name} was created, but may lack its PINs: {}", problem.message);

@@ -3,7 +3,6 @@
 use super::prelude::*;
 use crate::cli::global::default_partition;
 use crate::secret;
-use keyraft::operations::partitions::set_pin;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::Role;
 
@@ -72,7 +71,7 @@ impl Action for PinCommand {
         let note = if has_space { ", including the space at its beginning or end" } else { "" };
         let done = format!("the {name} PIN{place} was set{note}");
         let keep_old = options.keep_old.unwrap_or_default();
-        let keep_old_seconds = set_pin(&client, other.unwrap_or(default), role, pin, keep_old).await?;
+        let keep_old_seconds = client.set_pin(other.unwrap_or(default), role, pin, keep_old).await?;
         if keep_old_seconds == 0 {
             return Ok(CommandOutput::done(done));
         }

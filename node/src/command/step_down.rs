@@ -2,7 +2,6 @@
 
 use super::member_lookup::find_optional_member;
 use super::prelude::*;
-use keyraft::operations::members::step_down;
 
 /// Transfer the role of the primary to another member
 #[derive(Debug, Args)]
@@ -18,7 +17,7 @@ impl Action for StepDown {
 
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
         let to = find_optional_member(client, self.to.as_ref()).await?;
-        let primary = step_down(&client, to).await?.primary.map(|m| m.to_string());
+        let primary = client.step_down(to).await?.primary.map(|m| m.to_string());
         let text = primary
             .as_ref()
             .map_or("the primary has stepped down".into(), |m| format!("the primary is now {m}"));

@@ -12,7 +12,6 @@ use crate::engine::group_pin;
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft::operations::client_folder::{CONFIG, FolderContents};
 use keyraft::operations::files::{NewFile, io_error, prepare_folder};
-use keyraft::operations::{clients, partitions};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{CertificateUse, ManagementChange, PartitionChange, Principal};
 use keyraft_protocol::{Enrollment, EnrollmentPurpose, SecretBytes};
@@ -71,7 +70,7 @@ impl Executor<'_> {
             );
             let revoked =
                 self.client.manage(ManagementChange::Partition(check.partition.clone(), revoke)).await;
-            revoked.map_err(|error| CommandError { help, ..error })?;
+            revoked.map_err(|error| CommandError { help, ..error.into() })?;
         }
         checked
     }
@@ -98,13 +97,12 @@ impl Executor<'_> {
             Request::SetOption(option) => client.change(ClientRequest::SetOption(*option)).await?,
             Request::Manage(change @ ManagementChange::Partition(_, PartitionChange::Revoke(_))) => {
                 // The group does not show whether a user of sockets still has its first role.
-                let revoked = client.manage(change.clone()).await;
+                let revoked = client.manage(change.clone()).await.map_err(CommandError::from);
                 revoked.or_else(|error| if error.exit == Exit::NotFound { Ok(()) } else { Err(error) })?;
             }
             Request::Manage(change) => client.manage(change.clone()).await?,
             Request::SetPin { partition, role, file, .. } => {
-                partitions::set_pin(&client, partition.clone(), *role, self.pin(file)?, Duration::ZERO)
-                    .await?;
+                client.set_pin(partition.clone(), *role, self.pin(file)?, Duration::ZERO).await?;
             }
             Request::CreateKey { partition, algorithm, traits } => {
                 let mut client = client.in_partition(partition).await?;
@@ -128,7 +126,7 @@ impl Executor<'_> {
                 )
                 .await?;
             }
-            Request::RemoveClient(name) => clients::remove(&client, name).await?,
+            Request::RemoveClient(name) => client.remove_client(name).await?,
         }
         Ok(())
     }
@@ -136,7 +134,7 @@ impl Executor<'_> {
     /// Needs no storage, because the files are public and a part of the result.
     async fn enroll(&mut self, enrollment: &Enrollment) -> Result<()> {
         let (name, group) = (&enrollment.name, self.client.objects()?);
-        let contents = FolderContents::read(&group, &[]).await?;
+        let contents = FolderContents::read(self.client, &[]).await?;
         let (certificate, topology) = group.enroll(enrollment).await.map_err(|failure| {
             let help = format!(
                 "the change may still happen. Then 'keyraft client renew {name} --csr' gives its files"

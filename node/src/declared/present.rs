@@ -5,7 +5,7 @@ use crate::command::diagnose::audit::uses::recorded_uses;
 use crate::command::key::creation::traits::parse_id;
 use crate::command::key::fingerprint;
 use crate::command::prelude::*;
-use keyraft::operations::clients::{Records, records};
+use keyraft::operations::Records;
 use keyraft_core::domain::machine_client;
 use keyraft_core::domain::{
     ApprovalRules, AttributeType as A, AttributeValue as V, ClientRole, Feature, KeyFingerprint, ObjectClass,
@@ -88,7 +88,7 @@ impl Present {
         let clients = client.request(typed::clients()).await?;
         let mut present = Self {
             clients: clients.into_iter().map(|row| (row.name.clone(), row)).collect(),
-            records: records(&client, &status).await?,
+            records: client.client_records(&status).await?,
             quotas: by_client(quotas),
             is_locked: group.locks(&[]).await?.is_some(),
             ..Self::new(status, group.settings().await?, client.request(typed::partitions()).await?)

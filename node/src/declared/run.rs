@@ -138,7 +138,7 @@ impl Run<'_> {
     }
 
     fn record_failure(&mut self, step: &Step, turn: Turn, error: CommandError) {
-        let approval = self.executor.client.member.unapproved.lock().take();
+        let approval = self.executor.client.member.take_unapproved();
         // Such a step is approved already, and its client is not.
         if turn == Turn::RequestOnly && error.exit == Exit::NotFound {
             return;

@@ -71,7 +71,7 @@ fn position(members: &[MemberId], member: MemberId) -> Result<usize> {
 }
 
 async fn group_status(group: &Group, index: usize) -> Result<GroupStatus> {
-    group.members[index].requests().status().await
+    Ok(group.members[index].requests().status().await?)
 }
 
 async fn primary(group: &Group, index: usize) -> Result<MemberId> {

@@ -3,16 +3,14 @@
 use crate::encoding::{authority_pem, to_pem};
 use crate::exit::{CommandError, Exit, Result};
 use crate::files::text_file::{Access, replace_file};
-use crate::member_client::{MemberClient, on_thread, request};
-use keyraft_client::failover::{ClientOptions, GroupClient};
+use crate::member_client::{MemberClient, request};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, MEMBERS, OperatorFolder, StoredMembers};
 use keyraft_client::trust::KnownMembers;
-use keyraft_client::{Credentials, MemberAddress, Sockets, run_blocking, topology};
+use keyraft_client::{Credentials, MemberAddress, Sockets, topology};
 use keyraft_core::limits;
 use keyraft_protocol::{ClientRequest, FailureKind, typed};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The members in an operator's folder, with failover between them. Waits at most `limit` until one accepts its
@@ -21,16 +19,9 @@ pub async fn connect_as_operator(folder: &Path, via: Option<&str>, limit: Durati
     let OperatorFolder { members, credentials, stored } =
         OperatorFolder::read(folder).map_err(|why| CommandError::new(Exit::Config, why, ""))?;
     let members = via.map_or(members, |address| vec![address.to_string()]);
-    // Each call has its own limit.
-    let options = ClientOptions::new(members.len(), Duration::MAX);
+    let count = members.len();
     let members = members.into_iter().map(|address| MemberAddress::HostPort(address, credentials.clone()));
-    let sockets = Sockets::new(members, |problem| tracing::debug!("{problem}"));
-    let group = Arc::new(GroupClient::new(sockets, options));
-    let mut client = MemberClient::new(move |request, limit| {
-        let group = group.clone();
-        on_thread(move || run_blocking(group.send_within(limit, request)))
-    });
-    client.is_remote = true;
+    let client = MemberClient::remote(Sockets::new(members, |problem| tracing::debug!("{problem}")), count);
     match client.call(ClientRequest::Status, limit).await {
         Ok(_) => {
             // The command works with the old files too.

@@ -7,7 +7,7 @@ use crate::engine::SocketClient;
 use crate::exit::{CommandError, Exit, Result};
 use crate::files::text_file::{Access, replace_file};
 use crate::member_client::Requests;
-pub(crate) use keyraft::operations::client_folder::{CONFIG, kmip_authorities};
+pub(crate) use keyraft::operations::client_folder::CONFIG;
 use keyraft_client::config::{ClientFile, read_text, with_members};
 use keyraft_client::operator_folder::AUTHORITY;
 use keyraft_core::bounded_read;
@@ -72,13 +72,13 @@ pub(crate) async fn keep_updated(config: &Config) -> Infallible {
 /// Only problems with the files are errors. A member that is starting or has no quorum reports that itself.
 async fn update(folder: &Path, client: Requests<'_>) -> Result<()> {
     let Ok(known) = local_topology(client).await else { return Ok(()) };
-    let Ok(kmip) = kmip_authorities(&client).await else { return Ok(()) };
+    let Ok(kmip) = client.kmip_authorities().await else { return Ok(()) };
     if outdated_files(folder, &known, &kmip)?.is_empty() {
         return Ok(());
     }
     // A member that is catching up must not make applications trust a removed member again.
     let Ok(committed) = committed_topology(client).await else { return Ok(()) };
-    let Ok(kmip) = kmip_authorities(&client).await else { return Ok(()) };
+    let Ok(kmip) = client.kmip_authorities().await else { return Ok(()) };
     let folder = folder.to_path_buf();
     let write = tokio::task::spawn_blocking(move || {
         let access = Access { user: None, group: None, mode: 0o640 };

@@ -11,7 +11,6 @@ use crate::command::prelude::*;
 use crate::engine::SocketClient;
 use crate::recovery_key::PrivateKeySource;
 use crate::serve::client_folder;
-use keyraft::operations::clients::remove_unrecorded_of_machine;
 use keyraft_core::domain::machine_client::{client_name, owner};
 use keyraft_core::domain::{Feature, ManagementChange};
 use keyraft_core::staged_file::directory_of;
@@ -60,10 +59,9 @@ pub(super) fn is_founder(mode: Mode, member: MemberId) -> bool {
 async fn record_machine(client: Requests<'_>, name: &Name, member: MemberId) -> Result<()> {
     let is_recorded = client.request(typed::status_at_read_index()).await?.supports(Feature::ClientOrigins);
     if is_recorded {
-        client.manage(ManagementChange::SetMachine(name.clone(), Some(member))).await
-    } else {
-        Ok(())
+        client.manage(ManagementChange::SetMachine(name.clone(), Some(member))).await?;
     }
+    Ok(())
 }
 
 pub(super) struct Steps<'a> {
@@ -147,10 +145,10 @@ impl Steps<'_> {
         }
         record_machine(client, &name, me).await?;
         if self.config.rejoins() && self.mode.is_some_and(Mode::has_peers) {
-            remove_unrecorded_of_machine(&client, &client.status().await?, &self.config.name).await?;
+            client.remove_unrecorded_clients(&client.status().await?, &self.config.name).await?;
         }
         let topology = client_folder::committed_topology(client).await?;
-        installation.install_client(&topology, &client_folder::kmip_authorities(&client).await?)
+        installation.install_client(&topology, &client.kmip_authorities().await?)
     }
 
     /// The usual name of the machine's client, or the next one if somebody else has given that to a client.

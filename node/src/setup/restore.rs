@@ -18,7 +18,6 @@ use crate::files::text_file::Access;
 use crate::recovery_key::PrivateKeySource;
 use crate::secret::shell_quote;
 use crate::serve::client_folder::committed_topology;
-use keyraft::operations::clients::is_kmip_client;
 use keyraft_client::operator_folder::KEY;
 use keyraft_core::domain::{ApplicationName, ApprovalId, Certification, GuardedAction, Principal};
 
@@ -58,7 +57,7 @@ pub(super) async fn write_folders(
             .map(|()| all.join(format!("{kind}-{name}")))
     };
     for row in client.request(typed::clients()).await? {
-        if row.name != *own && is_kmip_client(&client, &row.name).await? {
+        if row.name != *own && client.is_kmip_client(&row.name).await? {
             continue;
         }
         let out = if row.name == *own { installation.staged_client() } else { folder("client", &row.name)? };

@@ -15,8 +15,6 @@ use twins::{HANDLES, Twins};
 pub const EXHAUSTIVE: &str = "exhaustive ";
 
 pub const LIBRARY: &str = "engine/keyraft/src/";
-/// The hidden module that only the commands use. It is not promised.
-const FOR_COMMANDS: &str = "operations";
 const BLOCKING: &str = "blocking";
 /// Where the types of each crate are defined. All of them also export some of `engine/core`.
 const CRATES: [(&str, &str); 2] =
@@ -55,7 +53,7 @@ pub fn items_of_module(module: &str) -> Vec<Item> {
             if let Some(Twins { blocking, asynchronous, .. }) = twins_of(&item) {
                 let form = if module == BLOCKING { blocking } else { asynchronous };
                 items.extend(syn::parse2::<syn::File>(form).expect(&path).items);
-            } else if module_of(&item, home) == Some(module) {
+            } else if module_of(&item, home) == Some(module) && !is_hidden(&item) {
                 items.push(item);
             }
         }
@@ -65,9 +63,33 @@ pub fn items_of_module(module: &str) -> Vec<Item> {
 
 /// The files of what is promised.
 pub fn library_files() -> Vec<String> {
-    let is_promised =
-        |path: &String| path.strip_prefix(LIBRARY).is_some_and(|it| !it.starts_with(FOR_COMMANDS));
-    files(&[".rs"]).into_iter().filter(is_promised).collect()
+    let mut all: Vec<String> = files(&[".rs"]).into_iter().filter(|path| path.starts_with(LIBRARY)).collect();
+    for parent in all.clone() {
+        let dir = parent.rsplit_once('/').expect("is in a folder").0;
+        for item in syn::parse_file(&text(&parent)).expect(&parent).items.iter().filter(|it| is_hidden(it)) {
+            if let Item::Mod(module) = item {
+                let own = format!("{dir}/{}", module.ident);
+                all.retain(|path| !path.strip_prefix(&own).is_some_and(|rest| rest.starts_with(['.', '/'])));
+            }
+        }
+    }
+    all
+}
+
+/// What only the commands use is not promised.
+fn is_hidden(item: &Item) -> bool {
+    let attrs = match item {
+        Item::Const(item) => &item.attrs,
+        Item::Enum(item) => &item.attrs,
+        Item::Fn(item) => &item.attrs,
+        Item::Impl(item) => &item.attrs,
+        Item::Mod(item) => &item.attrs,
+        Item::Struct(item) => &item.attrs,
+        Item::Type(item) => &item.attrs,
+        Item::Use(item) => &item.attrs,
+        _ => return false,
+    };
+    attrs.iter().any(|attr| code(&attr.meta) == "doc(hidden)")
 }
 
 fn twins_of(item: &Item) -> Option<Twins> {
@@ -105,7 +127,7 @@ fn describe_own(item: &Item, exports: &mut Vec<(String, String)>) -> Vec<String>
             exports.extend(names.iter().map(|name| (from.clone(), name.clone())));
             names.iter().map(|name| format!("{}use {name}", conditions(&item.attrs))).collect()
         }
-        Item::Mod(item) if is_public(&item.vis) && item.ident != FOR_COMMANDS => {
+        Item::Mod(item) if is_public(&item.vis) => {
             vec![format!("{}mod {}", conditions(&item.attrs), item.ident)]
         }
         Item::Fn(item) if is_public(&item.vis) => vec![conditions(&item.attrs) + &signature(&item.sig)],

@@ -3,10 +3,10 @@
 use super::grants::{ClientInfo, ClientRole, QuotaScope, Quotas, Resource};
 #[cfg(feature = "hsm-member")]
 use super::new_client::NewClient;
+use super::records::{quotas_of, roles_by_client};
 use crate::calls::Call;
 use crate::error::{Error, parse_name};
 use crate::group::Admin;
-use crate::operations::{clients, partitions, request};
 #[cfg(feature = "hsm-member")]
 use keyraft_client::domain::Certification;
 use keyraft_client::domain::{
@@ -70,8 +70,8 @@ impl Admin {
         partition: &str,
         role: ClientRole,
     ) -> Result<NewClient, Error> {
-        let (group, name, partition) = (&call.operator()?, parse_name(name)?, parse_name(partition)?);
-        let granted = partitions::find(group, &partition).await?;
+        let (group, name, partition) = (call.of_operator()?, parse_name(name)?, parse_name(partition)?);
+        let granted = group.find_partition(&partition).await?;
         let purpose = Certification::AddClient { partition, role: role.stored(), host_config: None };
         NewClient::certify(group, &name, granted.as_slice(), &purpose).await
     }
@@ -85,20 +85,20 @@ impl Admin {
     /// The client does not exist or was added for KMIP, or see [`Error`].
     #[cfg(feature = "hsm-member")]
     pub async fn replace_client_key(&self, call: &Call, name: &str) -> Result<NewClient, Error> {
-        let (group, name) = (&call.operator()?, parse_name(name)?);
-        if clients::is_kmip_client(group, &name).await? {
+        let (group, name) = (call.of_operator()?, parse_name(name)?);
+        if group.is_kmip_client(&name).await? {
             return Err(Error::Refused(format!(
                 "the client '{name}' uses KMIP, and needs another kind of certificate: run 'keyraft client renew'"
             )));
         }
-        let granted = clients::partitions_of(group, &name).await?;
+        let granted = group.partitions_of(&name).await?;
         NewClient::certify(group, &name, &granted, &Certification::ReplaceClient { keep_old: false }).await
     }
 
     /// Lists the applications that have a certificate, by name.
     pub async fn clients(&self, call: &Call) -> Result<Vec<ClientInfo>, Error> {
-        let rows = request(&call.operator()?, typed::clients()).await?;
-        let mut roles = clients::roles_by_client(&request(&call.operator()?, typed::partitions()).await?);
+        let rows = call.of_operator()?.request(typed::clients()).await?;
+        let mut roles = roles_by_client(&call.requests().partition_rows().await?);
         let describe = |row: ClientRow| {
             let own = roles.remove(&Principal::of_application(&row.name));
             ClientInfo::new(row, own.unwrap_or_default())
@@ -109,7 +109,7 @@ impl Admin {
     /// Lists the clients that a restore has suspended: applications by their names, and the users of the answering
     /// member's socket as `uid:N`.
     pub async fn suspended_clients(&self, call: &Call) -> Result<Vec<String>, Error> {
-        let status = request(&call.operator()?, typed::status_at_read_index()).await?;
+        let status = call.of_operator()?.request(typed::status_at_read_index()).await?;
         Ok(status
             .suspended_clients
             .iter()
@@ -183,7 +183,7 @@ impl Admin {
     /// # Errors
     /// The client does not exist, or see [`Error`].
     pub async fn remove_client(&self, call: &Call, name: &str) -> Result<(), Error> {
-        call.revoking(clients::remove(&call.operator()?, &parse_name(name)?)).await
+        call.revoking(call.of_operator()?.remove_client(&parse_name(name)?)).await
     }
 }
 
@@ -211,21 +211,21 @@ impl Admin {
     /// # Errors
     /// The client or the partition does not exist, or see [`Error`].
     pub async fn quotas(&self, call: &Call, scope: QuotaScope) -> Result<Quotas, Error> {
-        let group = &call.operator()?;
+        let group = call.of_operator()?;
         if let QuotaScope::Partition(name) = &scope {
-            let row = partitions::find(group, &parse_name(name)?).await?;
+            let row = group.find_partition(&parse_name(name)?).await?;
             let row = row.ok_or_else(|| Error::NotFound(format!("there is no partition '{name}'")))?;
             return Ok(Quotas::new(&row.quotas, row.usage));
         }
         let client = client_of(&scope)?;
         // The group lists no quotas for a client that has the defaults and no objects, as for one that it does not know.
         if let Some(name) = client.as_ref().and_then(Principal::application_name)
-            && !request(group, typed::clients()).await?.iter().any(|row| row.name.to_string() == name)
+            && !group.request(typed::clients()).await?.iter().any(|row| row.name.to_string() == name)
         {
             return Err(Error::NotFound(format!("there is no client '{name}'")));
         }
-        let rows = request(group, typed::quotas()).await?;
-        let row = clients::quotas_of(&rows, client.as_ref()).ok_or_else(ApiError::unexpected_answer)?;
+        let rows = group.request(typed::quotas()).await?;
+        let row = quotas_of(&rows, client.as_ref()).ok_or_else(ApiError::unexpected_answer)?;
         Ok(Quotas::new(&row.quotas, row.client.as_ref().map(|(_, used)| *used).unwrap_or_default()))
     }
 
@@ -277,8 +277,8 @@ impl Admin {
         partition: &str,
         role: Option<ClientRole>,
     ) -> Result<(), Error> {
-        let (client, partition, group) = (parse_client(client)?, parse_name(partition)?, call.operator()?);
-        call.revoking(clients::set_role(&group, &client, &partition, role.map(ClientRole::stored))).await
+        let (client, partition, group) = (parse_client(client)?, parse_name(partition)?, call.of_operator()?);
+        call.revoking(group.set_role(&client, &partition, role.map(ClientRole::stored))).await
     }
 
     async fn set_partition_quotas(
@@ -334,7 +334,7 @@ impl Admin {
 
     /// Lists the suspended operators. An operator that is limited to partitions or to backups gets an empty list.
     pub async fn suspended_operators(&self, call: &Call) -> Result<Vec<String>, Error> {
-        let status = request(&call.operator()?, typed::status_at_read_index()).await?;
+        let status = call.of_operator()?.request(typed::status_at_read_index()).await?;
         Ok(status.suspended_operators.iter().map(ToString::to_string).collect())
     }
 }

@@ -7,7 +7,13 @@
 //! without it. Such a function therefore goes on to ask whether its change is final, and otherwise fails with
 //! `Error::NotFinal`, although the change was made.
 
+#[cfg(feature = "hsm-member")]
+#[doc(hidden)]
+pub mod client_folder; // the files of a client
 pub(crate) mod clients;
+pub(crate) mod finality; // whether a revocation is final
 pub(crate) mod grants; // roles and quotas as arguments and results
 #[cfg(feature = "hsm-member")]
 pub(crate) mod new_client; // the credentials of a new client
+#[doc(hidden)]
+pub mod records; // the records of clients, also for the commands

@@ -1,8 +1,8 @@
 //! The credentials of a client that was just added.
 
-use crate::calls::Objects;
+use super::client_folder::{CONFIG, FolderContents, certificate_files};
+use crate::calls::Requests;
 use crate::error::file_error;
-use crate::operations::client_folder::{CONFIG, FolderContents, certificate_files};
 use crate::operations::files::{NewFile, prepare_folder};
 use crate::{ConnectOptions, Credentials, Error};
 use keyraft_client::domain::{Certification, Name};
@@ -44,7 +44,7 @@ impl fmt::Debug for NewClient {
 impl NewClient {
     /// Creates a key, and has the group sign and list it.
     pub(crate) async fn certify(
-        group: &Objects<'_>,
+        group: Requests<'_>,
         name: &Name,
         partitions: &[PartitionRow],
         purpose: &Certification,
@@ -52,10 +52,11 @@ impl NewClient {
         let contents = FolderContents::read(group, partitions).await?;
         let no_key = |error: PkiError| Error::Unavailable(format!("no key for the client '{name}': {error}"));
         let key = pki::new_tls_key().map_err(no_key)?;
-        let certified = group.certify(name, &pki::signing_request(&key).map_err(no_key)?, purpose).await;
+        let certified =
+            group.objects()?.certify(name, &pki::signing_request(&key).map_err(no_key)?, purpose).await;
         // No repetition would have the same key.
         if let Err(ApiError { approval: Some(id), .. }) = certified {
-            crate::operations::request(group, typed::cancel_approval(id)).await?;
+            group.request(typed::cancel_approval(id)).await?;
             let text = format!(
                 "a key for the client '{name}' needs approval: use 'keyraft client add', which can wait for that"
             );

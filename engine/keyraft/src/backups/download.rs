@@ -6,10 +6,10 @@ use crate::calls::{Call, offload};
 #[cfg(feature = "hsm-member")]
 use crate::error::file_error;
 use crate::group::Admin;
+use crate::operations::backups;
 #[cfg(feature = "hsm-member")]
 use crate::operations::files::BackupFile;
-use crate::operations::{backups, request};
-use keyraft_client::protocol::{ApiError, typed};
+use keyraft_client::protocol::ApiError;
 use keyraft_macros::interface;
 use std::io::Write;
 #[cfg(feature = "hsm-member")]
@@ -83,7 +83,7 @@ impl Admin {
     #[blocking_only]
     pub async fn record_backup(&self, call: &Call, backup: &mut Backup) -> Result<(), Error> {
         let (group, download) = (call.of_operator()?, &backup.download);
-        let status = request(group, typed::status()).await?;
+        let status = group.status().await?;
         if (status.group, status.epoch) != (download.opened.summary.group, download.epoch) {
             return Err(Error::Refused(
                 "the backup is of another group, or from before a restore: create a new one".into(),

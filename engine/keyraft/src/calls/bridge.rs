@@ -13,7 +13,7 @@ pub(crate) trait Handle: Clone + Send + Sync + 'static {
 
 /// Begins the timeout of a call.
 pub(crate) fn begin(handle: &impl Handle) -> Call {
-    Call::new(handle.client().clone())
+    Call::begin(handle.client().clone())
 }
 
 /// Completes an operation on this thread, which it blocks.

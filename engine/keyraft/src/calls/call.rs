@@ -1,30 +1,50 @@
-//! One call of the library: its deadline, and the requests that it sends until then.
+//! One call of the library or one command: its deadline, and the requests that it sends until then.
 
+use super::bridge::run;
 use super::client::{PartitionClient, Session, TIMEOUT_MAX};
+use super::link::Link;
+use super::requests::{Objects, Requests, nonce};
 use crate::Error;
-use crate::operations::requests::SendLimited;
-use crate::operations::{finality, request};
 use cryptoki_sys::CKR_PIN_INCORRECT;
 use keyraft_client::clock::Clock;
-use keyraft_client::domain::LogIndex;
-use keyraft_client::limits;
-use keyraft_client::objects::{ObjectClient, SendRequest};
+use keyraft_client::domain::{ApprovalId, LogIndex};
+use keyraft_client::failover::ClientOptions;
 use keyraft_client::protocol::{
     Answer, ApiError, ClientRequest, FailureKind, InDoubt, RetryAdvice, SlotRequest, typed,
 };
+use keyraft_client::{Sockets, limits};
 use parking_lot::Mutex;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A session whose requests end at the deadline of a call.
-pub(crate) type Objects<'a> = ObjectClient<&'a Call>;
-
-/// Its futures block the thread.
-pub(crate) struct Call {
+/// Clones are the same call.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct Call {
     client: Arc<PartitionClient>,
-    /// None once each request has a timeout of its own.
-    deadline: Mutex<Option<Deadline>>,
+    caller: Caller,
+    progress: Arc<Mutex<Progress>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Caller {
+    /// A function of the library. Its futures block the thread.
+    Program,
+    /// A command at one member. Its futures wait in the caller's runtime.
+    #[cfg_attr(not(feature = "hsm-member"), expect(dead_code, reason = "its pauses need tokio"))]
+    Command,
+    /// A command with an operator's certificate. Its futures wait for the threads of the client.
+    RemoteCommand,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// None once each request has a timeout of its own, as it always has in a command.
+    deadline: Option<Deadline>,
+    /// The newest refusal for lack of approval. Its request has the steps of all earlier ones of a command.
+    unapproved: Option<ApprovalId>,
+    /// An entry from before the first of the changes that may have taken access away.
+    revoked_after: Option<LogIndex>,
 }
 
 /// The client's timeout after the beginning of a call. A host configuration can change that timeout meanwhile.
@@ -35,25 +55,76 @@ struct Deadline {
     has_changed: bool,
 }
 
+/// What commands use.
+#[doc(hidden)]
+impl Call {
+    /// A command at the member that this function reaches, with one attempt within a limit. That member forwards
+    /// requests to others itself.
+    #[cfg(feature = "hsm-member")]
+    pub fn new<F>(attempt: impl Fn(ClientRequest, Duration) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Answer, ApiError>> + Send + 'static,
+    {
+        let link = Link::Awaited(Box::new(move |request, limit| Box::pin(attempt(request, limit))));
+        Self::of_command(Caller::Command, link, 1)
+    }
+
+    /// A command with failover between this many members.
+    pub fn remote(sockets: Sockets, members: usize) -> Self {
+        Self::of_command(Caller::RemoteCommand, Link::Sockets(sockets), members)
+    }
+
+    fn of_command(caller: Caller, link: Link, members: usize) -> Self {
+        let client = PartitionClient::of_operator(link, ClientOptions::new(members, Duration::MAX));
+        Self { client: Arc::new(client), caller, progress: Arc::default() }
+    }
+
+    /// True for a command with an operator's certificate.
+    pub fn is_remote(&self) -> bool {
+        self.caller == Caller::RemoteCommand
+    }
+
+    /// Sends a request as it is. A command at one member makes a single attempt.
+    pub async fn call(&self, request: ClientRequest, limit: Duration) -> Result<Answer, ApiError> {
+        #[cfg(feature = "hsm-member")]
+        if let Link::Awaited(attempt) = &*self.client.group.io() {
+            return attempt(request, limit).await;
+        }
+        Box::pin(self.send_in_time(limit, request)).await
+    }
+
+    /// The newest request for approval that it has opened since this was last asked.
+    pub fn take_unapproved(&self) -> Option<ApprovalId> {
+        self.progress.lock().unapproved.take()
+    }
+}
+
 /// What operations use.
 impl Call {
-    pub(super) fn new(client: Arc<PartitionClient>) -> Self {
-        Self { client, deadline: Mutex::new(Some(Deadline { began: Clock.now(), has_changed: false })) }
+    pub(super) fn begin(client: Arc<PartitionClient>) -> Self {
+        let deadline = Some(Deadline { began: Clock.now(), has_changed: false });
+        let progress = Arc::new(Mutex::new(Progress { deadline, ..Progress::default() }));
+        Self { client, caller: Caller::Program, progress }
+    }
+
+    /// Its requests, which end at its deadline.
+    pub(crate) fn requests(&self) -> Requests<'_> {
+        Requests::new(self, Duration::MAX)
     }
 
     /// The objects of the partition.
-    pub async fn objects(&self) -> Result<Objects<'_>, Error> {
+    pub(crate) async fn objects(&self) -> Result<Objects<'_>, Error> {
         let session = match self.client.in_partition.get() {
             Some(session) => session,
             // Boxed, so that the future of every later call stays small.
             None => Box::pin(self.choose_partition()).await?,
         };
-        Ok(session.through(self))
+        Ok(session.through(self.requests()))
     }
 
     async fn choose_partition(&self) -> Result<&Session, Error> {
         let client = &self.client;
-        let mut objects = client.new_session(self)?;
+        let mut objects = client.new_session(self.requests())?;
         if client.name.is_some() || client.pin.is_some() {
             // The oldest grant is the first, so a later one changes nothing, also after a restart.
             let chosen = objects.find_partition(client.name.as_ref()).await?;
@@ -64,7 +135,7 @@ impl Call {
     }
 
     /// The same, to create or check protected keys.
-    pub async fn protecting(&self) -> Result<Objects<'_>, Error> {
+    pub(crate) async fn protecting(&self) -> Result<Objects<'_>, Error> {
         if !self.is_operator() {
             let text = "only operators create or check protected keys: connect without a PIN, or use 'keyraft key protect'";
             return Err(Error::Refused(text.into()));
@@ -73,84 +144,85 @@ impl Call {
     }
 
     /// The same, to create a key with or without protection.
-    pub async fn creating(&self, is_protected: bool) -> Result<Objects<'_>, Error> {
+    pub(crate) async fn creating(&self, is_protected: bool) -> Result<Objects<'_>, Error> {
         if is_protected { self.protecting().await } else { self.objects().await }
     }
 
     /// Manages the whole group. It works even if the partition does not exist.
-    pub fn operator(&self) -> Result<Objects<'_>, Error> {
-        if let Some(session) = self.of_operator()?.client.as_operator.get() {
-            return Ok(session.through(self));
-        }
-        let new = self.client.new_session(self)?;
-        Ok(self.client.as_operator.get_or_init(|| new.through(())).through(self))
+    pub(crate) fn operator(&self) -> Result<Objects<'_>, Error> {
+        Ok(self.of_operator()?.objects()?)
     }
 
-    /// This call, for an operator's requests that need no session.
-    pub fn of_operator(&self) -> Result<&Self, Error> {
+    /// A program keeps one session for all its calls, because the group remembers each for a time.
+    pub(super) fn operator_session<'a>(&self, requests: Requests<'a>) -> Result<Objects<'a>, ApiError> {
+        if let Some(session) = self.client.as_operator.get() {
+            return Ok(session.through(requests));
+        }
+        let new = Objects::new(requests, nonce()?);
+        Ok(match self.caller {
+            Caller::Program => self.client.as_operator.get_or_init(|| new.through(())).through(requests),
+            Caller::Command | Caller::RemoteCommand => new,
+        })
+    }
+
+    /// Its requests, if the caller can be an operator.
+    pub(crate) fn of_operator(&self) -> Result<Requests<'_>, Error> {
         if !self.is_operator() {
             let text = "a user PIN does not permit managing the group: connect without a PIN, as root or the members' \
                         user at a socket, or with ConnectOptions::operator";
             return Err(Error::Refused(text.into()));
         }
-        Ok(self)
+        Ok(self.requests())
     }
 
     /// False for a client that logs in with a PIN.
-    pub fn is_operator(&self) -> bool {
+    pub(crate) fn is_operator(&self) -> bool {
         self.client.pin.is_none()
     }
 
     /// Makes an operator's change, and fails if it has taken access away and is not final.
-    pub async fn revoking<T>(&self, change: impl Future<Output = Result<T, ApiError>>) -> Result<(), Error> {
-        let before = request(self, typed::status()).await?.applied;
+    pub(crate) async fn revoking<T>(
+        &self,
+        change: impl Future<Output = Result<T, ApiError>>,
+    ) -> Result<(), Error> {
+        let before = self.requests().status().await?.applied;
         change.await?;
-        Ok(finality::confirm(self, before).await?)
+        Ok(self.requests().confirm_after(before).await?)
     }
 
     /// Tells an operator if a deletion or a restriction is not final. Applications must not notice a member that is away.
-    pub async fn confirm_revocation(&self) -> Result<(), Error> {
+    pub(crate) async fn confirm_revocation(&self) -> Result<(), Error> {
         if self.is_operator() {
-            finality::confirm(self, LogIndex(0)).await?;
+            self.requests().confirm_after(LogIndex(0)).await?;
         }
         Ok(())
     }
 
     /// Sleeps, and moves the deadline by that time.
-    pub fn pause(&self, time: Duration) {
+    pub(crate) fn pause(&self, time: Duration) {
         std::thread::sleep(time);
-        if let Some(deadline) = &mut *self.deadline.lock() {
+        if let Some(deadline) = &mut self.progress.lock().deadline {
             deadline.began += time;
         }
     }
 
     /// Gives each further request a timeout of its own.
-    pub fn end_shared_timeout(&self) {
-        *self.deadline.lock() = None;
+    pub(crate) fn end_shared_timeout(&self) {
+        self.progress.lock().deadline = None;
     }
-}
 
-impl SendRequest for Call {
-    fn send(&self, request: ClientRequest) -> impl Future<Output = Result<Answer, ApiError>> + Send {
-        self.send_limited(Duration::MAX, request)
-    }
-}
-
-impl SendLimited for Call {
-    fn send_limited(
-        &self,
-        limit: Duration,
-        request: ClientRequest,
-    ) -> impl Future<Output = Result<Answer, ApiError>> + Send {
-        // Erases the large future of the failover, which each operation would otherwise contain.
-        let answer: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(self.send_within(limit, request));
-        answer
+    pub(crate) fn take_revoked_after(&self) -> Option<LogIndex> {
+        self.progress.lock().revoked_after.take()
     }
 }
 
 /// How a request is sent.
 impl Call {
-    async fn send_within(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
+    pub(super) async fn send_within(
+        &self,
+        limit: Duration,
+        request: ClientRequest,
+    ) -> Result<Answer, ApiError> {
         let has_own_timeout = match &request {
             // A backup takes as long as its size and its writer need.
             ClientRequest::Backup(_) => true,
@@ -163,15 +235,17 @@ impl Call {
             self.end_shared_timeout();
         }
         let is_change = request.in_doubt() != InDoubt::Nothing;
-        let is_without_pin = matches!(request, ClientRequest::Operator(_));
+        let is_without_pin = self.caller == Caller::Program && matches!(request, ClientRequest::Operator(_));
         let result = match &request {
             _ if request.needs_id() => self.send_with_id(limit, request).await,
-            ClientRequest::Slot(call) if matches!(call.request, SlotRequest::Login { .. }) => {
+            ClientRequest::Slot(call)
+                if !self.is_operator() && matches!(call.request, SlotRequest::Login { .. }) =>
+            {
                 self.log_in(limit, request).await
             }
             _ => self.send_in_time(limit, request).await,
         };
-        let has_changed = self.deadline.lock().as_mut().is_some_and(|deadline| {
+        let has_changed = self.progress.lock().deadline.as_mut().is_some_and(|deadline| {
             deadline.has_changed |= is_change && result.is_ok();
             deadline.has_changed
         });
@@ -191,8 +265,7 @@ impl Call {
     /// The failover may repeat a request, which must not be executed again.
     async fn send_with_id(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
         let status = self.send_in_time(limit, ClientRequest::Status).await.and_then(typed::status().read)?;
-        let nonce = getrandom::u64().map_err(|error| ApiError::new(FailureKind::Internal, error))?;
-        self.send_in_time(limit, request.with_new_id(status.applied, nonce)).await
+        self.send_in_time(limit, request.with_new_id(status.applied, nonce()?)).await
     }
 
     async fn log_in(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
@@ -209,15 +282,32 @@ impl Call {
     }
 
     async fn send_in_time(&self, limit: Duration, request: ClientRequest) -> Result<Answer, ApiError> {
-        match self.time_left(limit) {
-            Duration::ZERO => Err(self.too_late()),
-            left => self.client.group.send_within(left, request).await,
+        let (left, revokes_after) = (self.time_left(limit), request.may_revoke_after());
+        let result = match self.caller {
+            Caller::Program if left.is_zero() => Err(self.too_late()),
+            Caller::Program | Caller::Command => self.client.group.send_within(left, request).await,
+            Caller::RemoteCommand => {
+                let client = self.client.clone();
+                let send = move || Ok(run(client.group.send_within(left, request)));
+                let sent = self.client.workers.run(left.max(limits::ATTEMPT), send).await;
+                sent.unwrap_or_else(|unsent| Err(ApiError::new(FailureKind::Busy, unsent)))
+            }
+        };
+        let mut progress = self.progress.lock();
+        match &result {
+            Ok(_) => progress.revoked_after = progress.revoked_after.into_iter().chain(revokes_after).min(),
+            Err(failure) => progress.unapproved = progress.unapproved.max(failure.approval),
         }
+        result
     }
 
     /// Without a deadline, the failover applies the client's timeout to the request.
     fn time_left(&self, limit: Duration) -> Duration {
-        let used = self.deadline.lock().map(|deadline| Clock.now().saturating_duration_since(deadline.began));
+        let used = self
+            .progress
+            .lock()
+            .deadline
+            .map(|deadline| Clock.now().saturating_duration_since(deadline.began));
         limit.min(used.map_or(TIMEOUT_MAX, |used| self.client.timeout().saturating_sub(used)))
     }
 

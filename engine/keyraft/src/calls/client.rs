@@ -51,16 +51,20 @@ impl PartitionClient {
     ) -> Result<Self, Error> {
         let name = name.map(str::parse::<Name>).transpose();
         let name = name.map_err(|why| Error::Refused(format!("the partition's name is invalid: {why}")))?;
-        Ok(Self {
+        Ok(Self { pin, name, ..Self::of_operator(link, options) })
+    }
+
+    pub(super) fn of_operator(link: Link, options: ClientOptions) -> Self {
+        Self {
             workers: link.workers(),
             group: GroupClient::new(link, options),
-            pin,
-            name,
+            pin: None,
+            name: None,
             in_partition: OnceLock::new(),
             as_operator: OnceLock::new(),
             logins: Logins::default(),
             long_polls: LongPolls::default(),
-        })
+        }
     }
 
     pub(super) fn timeout(&self) -> Duration {

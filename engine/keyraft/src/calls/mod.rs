@@ -21,14 +21,26 @@
 //! What outlives a call is in the [`PartitionClient`]: the connections, the chosen partition and the login. No lock is
 //! held while the group is asked, so one caller's timeout never depends on another's. The only exception is the login,
 //! because simultaneous attempts with a wrong PIN would lock the client out.
+//!
+//! # Commands
+//!
+//! A command of the program `keyraft` is one [`Call`] too, in which each request has its own timeout. Its futures really
+//! wait, because the fault tester runs the same commands on a virtual clock. What a command and a public function both do
+//! is a hidden method of [`Requests`] in the folder of its topic. Such a method fails with the group's own error, from
+//! which the command derives its exit code, and the function its [`Error`](crate::Error).
 
 mod bridge; // runs an operation for async or blocking code
 mod call; // the deadline, and the requests within it
 mod client; // what the calls of a group share
-mod link; // sockets, or the member in this process
+mod link; // sockets, the member in this process, or that of a command
+mod requests; // what operations are written with
 pub(crate) mod worker_pool; // the threads of async calls
 
 pub(crate) use bridge::{Handle, begin, offload, run};
-pub(crate) use call::{Call, Objects};
+#[doc(hidden)]
+pub use call::Call;
 pub(crate) use client::PartitionClient;
 pub(crate) use link::Link;
+pub(crate) use requests::try_join;
+#[doc(hidden)]
+pub use requests::{Objects, Requests};

@@ -3,7 +3,6 @@
 use super::handle::Group;
 use crate::Error;
 use crate::calls::{Call, Handle, PartitionClient};
-use crate::operations::finality;
 use keyraft_client::domain::LogIndex;
 use keyraft_macros::interface;
 use std::sync::Arc;
@@ -43,6 +42,6 @@ impl Admin {
     /// # Errors
     /// [`Error::NotFinal`] names the members that are away.
     pub async fn confirm_final(&self, call: &Call) -> Result<(), Error> {
-        Ok(finality::confirm(call.of_operator()?, LogIndex(0)).await?)
+        Ok(call.of_operator()?.confirm_after(LogIndex(0)).await?)
     }
 }

@@ -8,6 +8,8 @@
 pub(crate) mod admin;
 pub(crate) mod connect_options;
 pub(crate) mod handle;
+#[doc(hidden)]
+pub mod status; // the report from which all views of the status are made
 
 pub(crate) use admin::Admin;
 pub(crate) use handle::Group;

@@ -1,17 +1,18 @@
 //! The status of a group, and the changes of its members.
 
-use crate::calls::Call;
+use super::removal::removed_named;
+use crate::calls::{Call, Requests};
 use crate::group::Admin;
-use crate::operations::status::gather::gather;
-use crate::operations::status::{StatusReport, Vacancy};
-use crate::operations::{members, request};
+use crate::group::status::{StatusReport, Vacancy};
 use crate::status::member_name;
 use crate::{Error, MemberStatus, Status};
 use keyraft_client::clock::Clock;
 use keyraft_client::domain::{MachineState, ManagementChange, MemberId, ServingRole};
 use keyraft_client::limits::INVITE_LIFE_SECONDS;
-use keyraft_client::protocol::{GroupStatus, typed};
+use keyraft_client::protocol::typed::{self, TypedRequest};
+use keyraft_client::protocol::{ApiError, ClientRequest, GroupStatus};
 use keyraft_macros::interface;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -50,10 +51,10 @@ impl Admin {
     /// No member answers, or the caller is no operator.
     pub async fn status(&self, call: &Call) -> Result<Status, Error> {
         let client = call.of_operator()?;
-        let group = request(client, typed::status()).await?;
+        let group = client.status().await?;
         // Each request waits for silent members. Together they would exceed a short timeout just when the status matters.
         call.end_shared_timeout();
-        let answers = gather(client, group).await?;
+        let answers = client.gather_status(group).await?;
         // A verdict without the members' reports could be OK although all their tokens have failed.
         if answers.reports.is_none() {
             let text = "only operators get the status: connect as root or the members' user at a socket, or with \
@@ -77,14 +78,14 @@ impl Admin {
     /// # Errors
     /// There is no quorum, or the group refuses an option.
     pub async fn invite(&self, call: &Call, options: InviteOptions) -> Result<Zeroizing<String>, Error> {
-        let (client, InviteOptions { life, is_standby, accept_token }) = (&call.operator()?, options);
-        if !members::INVITATION_LIFE_SECONDS.contains(&life.as_secs()) {
+        let (client, InviteOptions { life, is_standby, accept_token }) = (call.of_operator()?, options);
+        if !INVITATION_LIFE_SECONDS.contains(&life.as_secs()) {
             let text =
                 format!("an invitation cannot be valid for {life:?}: choose between a second and 30 days");
             return Err(Error::Refused(text));
         }
-        let invite = members::prepare_invitation(client, life.as_secs(), is_standby, accept_token.as_deref());
-        Ok(request(client, invite.await?).await?.into())
+        let invite = client.prepare_invitation(life.as_secs(), is_standby, accept_token.as_deref());
+        Ok(client.request(invite.await?).await?.into())
     }
 
     /// Removes the member with this name permanently, and begins a rotation of the SMK. It does not have to run. A member
@@ -98,15 +99,15 @@ impl Admin {
     /// [`Error::NotFound`] if there is no such member. [`Error::NotFinal`] if it was removed, but did not answer, so that it
     /// may still serve: see [`Admin::declare_off`].
     pub async fn remove_member(&self, call: &Call, name: &str) -> Result<Removal, Error> {
-        let (client, (group, member)) = (&call.operator()?, self.find_member(call, name).await?);
+        let (client, (group, member)) = (call.of_operator()?, self.find_member(call, name).await?);
         // The group refuses this too, but the role may pass on before it is asked.
         if group.primary == Some(member) {
             return Err(Error::Refused(format!(
                 "{member} ('{name}') is the primary, and cannot be removed: call Admin::step_down first"
             )));
         }
-        let mut losses = members::lost_with(client, &group, member).await?;
-        losses.extend(members::quorum_lost_with(client, &group, member).await?);
+        let mut losses = client.lost_with(&group, member).await?;
+        losses.extend(client.quorum_lost_with(&group, member).await?);
         if !losses.is_empty() {
             return Err(Error::Refused(format!(
                 "{member} ('{name}') was not removed, because {}. Start or add other members first, or accept the loss \
@@ -124,7 +125,7 @@ impl Admin {
     /// It is the primary, there is no such member, or there is no quorum.
     pub async fn force_remove_member(&self, call: &Call, name: &str) -> Result<Removal, Error> {
         let (group, member) = self.find_member(call, name).await?;
-        let losses = members::lost_with(&call.operator()?, &group, member).await.unwrap_or_default();
+        let losses = call.requests().lost_with(&group, member).await.unwrap_or_default();
         self.remove(call, group, member, losses).await
     }
 
@@ -135,8 +136,8 @@ impl Admin {
         member: MemberId,
         mut warnings: Vec<String>,
     ) -> Result<Removal, Error> {
-        let removed = members::remove(call.of_operator()?, group, member).await?;
-        let verdict = removed.confirm(&call.operator()?).await;
+        let removed = call.requests().remove_member(group, member).await?;
+        let verdict = removed.confirm(call.requests()).await;
         warnings.extend(removed.warnings);
         warnings.extend(Vacancy::find(&removed.vacated, |_| true).iter().map(Vacancy::note));
         if let Err(mut failure) = verdict {
@@ -165,11 +166,11 @@ impl Admin {
     }
 
     async fn declare_machine(&self, call: &Call, name: &str, machine: MachineState) -> Result<(), Error> {
-        let group = request(&call.operator()?, typed::status_at_read_index()).await?;
+        let group = call.of_operator()?.request(typed::status_at_read_index()).await?;
         let missing = || {
             Error::NotFound(format!("there is no removed member '{name}': call Admin::remove_member first"))
         };
-        let member = members::removed_named(&group, name).ok_or_else(missing)?;
+        let member = removed_named(&group, name).ok_or_else(missing)?;
         Ok(call.operator()?.manage(ManagementChange::DeclareMachine(member, machine)).await?)
     }
 
@@ -190,7 +191,7 @@ impl Admin {
     }
 
     async fn set_serving_role(&self, call: &Call, name: &str, role: ServingRole) -> Result<(), Error> {
-        Ok(members::set_serving_role(&call.operator()?, self.find_member(call, name).await?.1, role).await?)
+        Ok(call.of_operator()?.set_serving_role(self.find_member(call, name).await?.1, role).await?)
     }
 
     /// Transfers the role of the primary to the member with this name, or else to the best candidate. Returns the name of
@@ -203,17 +204,47 @@ impl Admin {
             Some(name) => Some(self.find_member(call, name).await?.1),
             None => None,
         };
-        let group = members::step_down(&call.operator()?, to).await?;
+        let group = call.of_operator()?.step_down(to).await?;
         Ok(group.primary.map(|primary| member_name(&group, primary)))
     }
 
     /// A quorum confirms the list, because a name passes on to the member that replaces a removed one.
     async fn find_member(&self, call: &Call, name: &str) -> Result<(GroupStatus, MemberId), Error> {
-        let group = request(&call.operator()?, typed::status_at_read_index()).await?;
+        let group = call.of_operator()?.request(typed::status_at_read_index()).await?;
         let member = group.members.iter().find(|row| row.name == name).map(|row| row.member);
         let missing =
             || Error::NotFound(format!("there is no member '{name}': Admin::members lists their names"));
         Ok((group, member.ok_or_else(missing)?))
+    }
+}
+
+/// An invitation is valid for at most 30 days.
+#[doc(hidden)]
+pub const INVITATION_LIFE_SECONDS: RangeInclusive<u64> = 1..=2_592_000;
+
+#[doc(hidden)]
+impl Requests<'_> {
+    /// Accepts the token of the new member with the name in `accept_token`, and returns the request for the invitation.
+    pub async fn prepare_invitation(
+        self,
+        life_seconds: u64,
+        is_standby: bool,
+        accept_token: Option<&str>,
+    ) -> Result<TypedRequest<String>, ApiError> {
+        if let Some(name) = accept_token {
+            self.request(typed::accept_token(name.into())).await?;
+        }
+        Ok(typed::invite(life_seconds, if is_standby { ServingRole::Standby } else { ServingRole::Active }))
+    }
+
+    pub async fn set_serving_role(self, member: MemberId, serving_role: ServingRole) -> Result<(), ApiError> {
+        self.change(ClientRequest::SetServingRole { member, serving_role }).await
+    }
+
+    /// Transfers the role of the primary, and returns the status after that.
+    pub async fn step_down(self, to: Option<MemberId>) -> Result<GroupStatus, ApiError> {
+        self.change(ClientRequest::StepDown { to }).await?;
+        self.status().await
     }
 }
 

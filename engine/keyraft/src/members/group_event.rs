@@ -84,7 +84,7 @@ fn only_in(status: &Status, other: &Status) -> impl Iterator<Item = Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::operations::status::Cause;
+    use crate::group::status::Cause;
     use crate::{MemberHealth, MemberRole};
 
     fn member(id: &str) -> MemberStatus {

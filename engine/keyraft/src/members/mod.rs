@@ -10,3 +10,5 @@
 pub(crate) mod changes; // the status, invitations, removals and roles
 pub(crate) mod events; // the thread that watches the status
 pub(crate) mod group_event; // what has changed between two statuses
+#[doc(hidden)]
+pub mod removal; // also for the commands

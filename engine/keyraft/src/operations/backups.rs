@@ -1,10 +1,8 @@
 //! Reads a backup from the group, says what it lacks, and records it as the last one.
 
-use super::request;
-use super::requests::SendLimited;
+use crate::calls::Requests;
 use keyraft_client::domain::{ClusterEpoch, ConflictReport};
 use keyraft_client::limits;
-use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::{
     ApiError, BackupId, BackupRequest, ClientRequest, FailureKind, OpenedBackup, typed,
 };
@@ -22,37 +20,35 @@ pub struct Download {
 
 /// Passes a new backup to `write`, page by page. With `has_failover`, a member with a quorum is preferred.
 pub async fn download<E: From<ApiError>>(
-    group: &impl SendLimited,
+    group: Requests<'_>,
     has_failover: bool,
     write: impl FnMut(&[u8]) -> Result<(), E>,
 ) -> Result<Download, E> {
-    let status = request(group, typed::status()).await?;
+    let status = group.request(typed::status()).await?;
     let opened = open(group, has_failover).await?;
     let copied = copy_pages(group, opened.id, write).await;
     // If this is lost, the member closes the backup by itself later.
-    let _ = group.send_limited(limits::ATTEMPT, ClientRequest::Backup(BackupRequest::End(opened.id))).await;
+    let _ = group.within(limits::ATTEMPT).change(ClientRequest::Backup(BackupRequest::End(opened.id))).await;
     copied.map(|()| Download { opened, epoch: status.epoch, conflict: None })
 }
 
-async fn open(group: &impl SendLimited, has_failover: bool) -> Result<OpenedBackup, ApiError> {
+async fn open(group: Requests<'_>, has_failover: bool) -> Result<OpenedBackup, ApiError> {
     // The first member that answers may be cut off while the others have a quorum.
     let (confirmed, limit) = (typed::open_backup(true), limits::QUORUM_WAIT + limits::ATTEMPT);
-    if has_failover
-        && let Ok(opened) = group.send_limited(limit, confirmed.request).await.and_then(confirmed.read)
-    {
+    if has_failover && let Ok(opened) = group.within(limit).request(confirmed).await {
         return Ok(opened);
     }
-    request(group, typed::open_backup(false)).await
+    group.request(typed::open_backup(false)).await
 }
 
 async fn copy_pages<E: From<ApiError>>(
-    group: &impl SendRequest,
+    group: Requests<'_>,
     id: BackupId,
     mut write: impl FnMut(&[u8]) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut next = Some(0);
     while let Some(from) = next {
-        let page = request(group, typed::backup_page(id, from)).await?;
+        let page = group.request(typed::backup_page(id, from)).await?;
         if page.next.is_some_and(|next| next <= from) {
             return Err(ApiError::unexpected_answer().into());
         }
@@ -64,9 +60,9 @@ async fn copy_pages<E: From<ApiError>>(
 
 impl Download {
     /// Finds out whether its member is in conflict. The backup is complete, so nothing here is an error.
-    pub async fn check_conflict(&mut self, group: &impl SendRequest) {
+    pub async fn check_conflict(&mut self, group: Requests<'_>) {
         if !self.opened.has_quorum {
-            self.conflict = match request(group, typed::conflict_report()).await {
+            self.conflict = match group.request(typed::conflict_report()).await {
                 Ok(report) => report.map(Ok),
                 Err(failure) => (failure.kind == FailureKind::Refused).then_some(Err(failure.message)),
             };
@@ -74,11 +70,11 @@ impl Download {
     }
 
     /// Makes it the group's last backup. The caller has stored it.
-    pub async fn record(&self, group: &impl SendRequest) -> Result<(), ApiError> {
+    pub async fn record(&self, group: Requests<'_>) -> Result<(), ApiError> {
         let why = match self.opened.point.clone() {
             _ if self.conflict.is_some() => "it has another history than the group",
             Some(_) if !self.opened.has_quorum => "there is no quorum",
-            Some(point) => return request(group, typed::change(ClientRequest::RecordBackup(point))).await,
+            Some(point) => return group.request(typed::change(ClientRequest::RecordBackup(point))).await,
             None => return Err(ApiError::unexpected_answer()),
         };
         Err(ApiError::new(FailureKind::Refused, why))

@@ -3,11 +3,11 @@
 use crate::calls::{offload, run};
 use crate::{Error, Group, KeyRing, KeyVersion};
 use keyraft_client::domain::ClusterEpoch;
-use keyraft_client::protocol::{ApiError, typed};
+use keyraft_client::protocol::ApiError;
 
 /// The group's epoch. A restore increases it, and can make an earlier version of a ring the newest again.
 pub async fn epoch(group: &Group) -> Result<ClusterEpoch, Error> {
-    offload(&group.blocking().0, |_, call| Ok(run(super::request(call, typed::status()))?.epoch)).await
+    offload(&group.blocking().0, |_, call| Ok(run(call.requests().status())?.epoch)).await
 }
 
 /// [`KeyRing::retire_below`]. The inner error is that of a deletion, which can name a request for approval.

@@ -1,26 +1,24 @@
-//! The one implementation of what an operator does, for `Admin` and for the commands of the program `keyraft`.
+//! What the commands of the program `keyraft` use of the library, beyond its interface. It changes with any release.
 //!
-//! This module is public only for that program, and is no part of the library's interface: it changes with any release.
-//! The functions for a running group take the caller's way to it as a [`SendRequest`], need no async runtime, and fail
-//! with the group's own errors, from which the commands derive their exit codes.
-
-#![allow(clippy::missing_errors_doc, reason = "the methods of Admin document the errors")]
+//! Most of it is methods of [`Requests`], which stand in the folders of their topics.
 
 pub mod backups; // reads and records backups
-#[cfg(feature = "hsm-member")]
-pub mod client_folder; // the files of a client
-pub mod clients; // clients, grants and quotas
 #[cfg(feature = "hsm-member")]
 pub mod ensure; // brings up a member
 #[cfg(feature = "hsm-member")]
 pub mod files; // writes credentials and backups
-pub mod finality; // whether a revocation is final
 pub mod key_rings; // which keys belong to a ring
-pub mod members; // invites and removes members, and changes their roles
-pub mod partitions; // partitions and PINs
-pub mod requests; // optional and simultaneous requests
-pub mod status; // the verdict about a group
-pub mod values; // listings and watches
+
+#[cfg(feature = "hsm-member")]
+pub use crate::access::client_folder;
+pub use crate::access::records::{Records, quotas_of, roles_by_client};
+pub use crate::calls::{Call, Objects, Requests};
+pub use crate::group::status;
+pub use crate::members::changes::INVITATION_LIFE_SECONDS;
+pub use crate::members::removal::{Removed, last_removed_named, removed_named};
+pub use crate::partitions::{percent_encode, token_uri};
+pub use crate::values::handle::{is_temporary, list_values};
+pub use crate::values::watch_position::{to_position, to_watch_position};
 
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::ApiError;

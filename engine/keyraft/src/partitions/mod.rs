@@ -5,12 +5,12 @@
 //! advance. A new PIN ends the logins with the old one, so it is a revocation, and must become final like any other.
 
 use crate::access::grants::{ClientRole, Quotas};
-use crate::calls::Call;
+use crate::calls::{Call, Requests};
 use crate::error::{Error, parse_name};
 use crate::group::Admin;
-use crate::operations::{partitions, request};
-use keyraft_client::domain::{PartitionChange, PartitionSettings, Role};
-use keyraft_client::protocol::{PartitionRow, SecretBytes, typed};
+use keyraft_client::domain::{Name, PartitionChange, PartitionSettings, Role};
+use keyraft_client::limits::PARTITION_NAME_MAX_BYTES;
+use keyraft_client::protocol::{ApiError, ClientRequest, PartitionRow, SecretBytes, typed};
 use keyraft_macros::interface;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,13 +48,12 @@ impl Admin {
     /// # Errors
     /// The name is invalid or taken, or see [`Error`].
     pub async fn create_partition(&self, call: &Call, name: &str) -> Result<(), Error> {
-        let (group, name) = (call.operator()?, parse_name(name)?);
-        Ok(partitions::create(&group, &name, PartitionSettings::default()).await?)
+        Ok(call.of_operator()?.create_partition(&parse_name(name)?, PartitionSettings::default()).await?)
     }
 
     /// Lists the partitions, the oldest first. A member without a quorum answers with what it knows.
     pub async fn partitions(&self, call: &Call) -> Result<Vec<PartitionInfo>, Error> {
-        Ok(request(&call.operator()?, typed::partitions()).await?.iter().map(PartitionInfo::new).collect())
+        Ok(call.of_operator()?.partition_rows().await?.iter().map(PartitionInfo::new).collect())
     }
 
     /// Sets how long a partition keeps the keys that are deleted from now on. `keyraft key restore` brings them back.
@@ -63,7 +62,7 @@ impl Admin {
     /// # Errors
     /// The partition does not exist, the time exceeds 3,650 days, or see [`Error`].
     pub async fn set_keep_deleted(&self, call: &Call, partition: &str, time: Duration) -> Result<(), Error> {
-        let keep_deleted_seconds = Some(partitions::whole_seconds(time));
+        let keep_deleted_seconds = Some(whole_seconds(time));
         self.change_partition(
             call,
             partition,
@@ -136,9 +135,68 @@ impl Admin {
         keep_old: Duration,
     ) -> Result<(), Error> {
         let pin = SecretBytes(pin.as_bytes().to_vec().into());
-        call.revoking(partitions::set_pin(&call.operator()?, parse_name(partition)?, role, pin, keep_old))
-            .await
+        call.revoking(call.of_operator()?.set_pin(parse_name(partition)?, role, pin, keep_old)).await
     }
+}
+
+#[doc(hidden)]
+impl Requests<'_> {
+    /// All partitions, the oldest first.
+    pub async fn partition_rows(self) -> Result<Vec<PartitionRow>, ApiError> {
+        self.request(typed::partitions()).await
+    }
+
+    /// Creates a partition. Unless `settings` say otherwise, it keeps deleted objects as long as `default` does.
+    pub async fn create_partition(
+        self,
+        name: &Name,
+        mut settings: PartitionSettings,
+    ) -> Result<(), ApiError> {
+        if settings.keep_deleted_seconds.is_none() {
+            let rows = self.partition_rows().await?;
+            settings.keep_deleted_seconds =
+                rows.iter().find(|row| row.id.is_default()).map(|row| row.keep_deleted_seconds);
+        }
+        self.objects()?.change_partition(name, PartitionChange::Create(settings)).await
+    }
+
+    /// The partition with this name, if there is one.
+    pub async fn find_partition(self, name: &Name) -> Result<Option<PartitionRow>, ApiError> {
+        Ok(self.partition_rows().await?.into_iter().find(|row| row.name == *name))
+    }
+
+    /// Sets a PIN. Returns the seconds for which the old one stays valid.
+    pub async fn set_pin(
+        self,
+        partition: Name,
+        role: Role,
+        pin: SecretBytes,
+        keep_old: Duration,
+    ) -> Result<u64, ApiError> {
+        let keep_old_seconds = whole_seconds(keep_old);
+        self.change(ClientRequest::SetPin { partition, role, pin, keep_old_seconds }).await?;
+        Ok(keep_old_seconds)
+    }
+}
+
+/// Rounds up, because no time at all means that nothing is kept.
+fn whole_seconds(time: Duration) -> u64 {
+    time.as_secs().saturating_add((time.subsec_nanos() > 0).into())
+}
+
+/// The PKCS#11 URI of a partition's token (RFC 7512). A group's label can be longer than a token's.
+#[doc(hidden)]
+pub fn token_uri(row: &PartitionRow) -> String {
+    let label = &row.label[..row.label.floor_char_boundary(PARTITION_NAME_MAX_BYTES)];
+    format!("pkcs11:token={}", percent_encode(label.trim_end_matches(' ')))
+}
+
+/// Percent-encodes a part of a URI.
+#[doc(hidden)]
+pub fn percent_encode(text: &str) -> String {
+    const ENCODED: &percent_encoding::AsciiSet =
+        &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    percent_encoding::utf8_percent_encode(text, ENCODED).to_string()
 }
 
 /// A partition: a token of its own, with its keys, PINs and clients.
@@ -174,7 +232,7 @@ impl PartitionInfo {
         });
         Self {
             name: row.name.to_string(),
-            uri: partitions::token_uri(row),
+            uri: token_uri(row),
             has_user_pin: row.user_pin,
             has_so_pin: row.so_pin,
             keep_deleted: Duration::from_secs(row.keep_deleted_seconds),

@@ -2,11 +2,14 @@
 
 use super::revision::Revision;
 use super::value::{Listing, Value};
+use crate::Error;
 use crate::calls::{Call, Handle, Objects, PartitionClient};
 use crate::group::Group;
-use crate::{Error, operations};
+use keyraft_client::domain;
 use keyraft_client::objects::ValueError;
-use keyraft_client::protocol::{ApiError, Consistency, SecretBytes, ValueCondition};
+use keyraft_client::protocol::{
+    ApiError, Consistency, FailureKind, ListedValue, RetryAdvice, SecretBytes, ValueCondition,
+};
 use keyraft_macros::interface;
 use std::sync::Arc;
 
@@ -162,10 +165,8 @@ impl Values {
     /// # Errors
     /// Like [`Values::get`], or [`Error::ForeignRevision`] if the group was restored between two pages.
     pub async fn list(&self, call: &Call, prefix: &str) -> Result<Listing, Error> {
-        let (rows, revision) = read(call, async |objects| {
-            operations::values::list(objects, prefix, true, self.consistency).await
-        })
-        .await?;
+        let (rows, revision) =
+            read(call, async |objects| list_values(objects, prefix, true, self.consistency).await).await?;
         let values = rows.into_iter().map(|row| {
             Some(Value { name: row.name, revision: Revision::new(row.revision), data: row.data? })
         });
@@ -178,10 +179,8 @@ impl Values {
     /// # Errors
     /// Like [`Values::list`].
     pub async fn names(&self, call: &Call, prefix: &str) -> Result<Vec<String>, Error> {
-        let (rows, _) = read(call, async |objects| {
-            operations::values::list(objects, prefix, false, self.consistency).await
-        })
-        .await?;
+        let (rows, _) =
+            read(call, async |objects| list_values(objects, prefix, false, self.consistency).await).await?;
         Ok(rows.into_iter().map(|row| row.name).collect())
     }
 }
@@ -196,9 +195,7 @@ pub(super) async fn read<T>(
         error => error,
     })?;
     send(&objects).await.map_err(|error| match error {
-        ValueError::Failed(failure) if operations::values::is_temporary(&failure) => {
-            Error::Unavailable(failure.message)
-        }
+        ValueError::Failed(failure) if is_temporary(&failure) => Error::Unavailable(failure.message),
         error => convert("", error),
     })
 }
@@ -214,4 +211,32 @@ fn convert(name: &str, error: ValueError) -> Error {
         ValueError::Invalid(invalid) => Error::Refused(invalid.to_string()),
         ValueError::Failed(failure) => failure.into(),
     }
+}
+
+/// All values whose names begin with `prefix`, and the revision of the first page.
+#[doc(hidden)]
+pub async fn list_values(
+    objects: &Objects<'_>,
+    prefix: &str,
+    with_data: bool,
+    consistency: Consistency,
+) -> Result<(Vec<ListedValue>, domain::Revision), ValueError> {
+    let (mut values, mut after) = (Vec::new(), None);
+    loop {
+        let page = objects.list_values(prefix, after, with_data, consistency).await?;
+        values.extend(page.values);
+        after = page.next;
+        if after.is_none() {
+            return Ok((values, page.revision));
+        }
+    }
+}
+
+/// True if a read or a watch that has failed in this way may succeed later.
+#[doc(hidden)]
+pub fn is_temporary(failure: &ApiError) -> bool {
+    // A request is suspect if two members die while they hold it, which says nothing about one that only waits.
+    failure.kind == FailureKind::Suspect
+        || failure.may_have_happened()
+        || failure.retry_advice() != RetryAdvice::Fail
 }

@@ -60,6 +60,18 @@ fn parse(text: &str) -> Option<Position> {
     Some(Position { revision: revision.parse::<Revision>().ok()?.inner(), name })
 }
 
+/// The position as requests have it.
+#[doc(hidden)]
+pub fn to_position(position: WatchPosition) -> Position {
+    position.0
+}
+
+/// The position as users store it.
+#[doc(hidden)]
+pub fn to_watch_position(position: Position) -> WatchPosition {
+    WatchPosition(position)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -30,22 +30,21 @@ pub(crate) async fn create_backup(
         Some(path) => {
             let mut file = BackupFile::create(path)?;
             let append = |bytes: &[u8]| file.append(bytes).map_err(CommandError::from);
-            let backup = download(&client, is_remote, append).await?;
+            let backup = download(client, is_remote, append).await?;
             file.finish()?;
             (backup, None, path.display().to_string())
         }
         None => {
             let failed = |error: io::Error| CommandError::io("writing the backup to standard output", &error);
             let mut output = stream::output()?;
-            let backup =
-                download(&client, is_remote, |bytes| output.write_all(bytes).map_err(failed)).await?;
+            let backup = download(client, is_remote, |bytes| output.write_all(bytes).map_err(failed)).await?;
             (backup, stream::finish(&output, client.limit).map_err(failed)?, "standard output".into())
         }
     };
     let summary = backup.opened.summary;
     let text = format!("wrote {} to {place}", describe_backup(&summary));
     let mut view = CommandOutput::new(text, SummaryFields::new(&summary));
-    backup.check_conflict(&client).await;
+    backup.check_conflict(client).await;
     if let Some(report) = &backup.conflict {
         let heading = "This member's history conflicts with the group's:";
         backup_differences(&mut view, heading, report.as_deref().map_err(String::as_str));
@@ -53,7 +52,7 @@ pub(crate) async fn create_backup(
     // The file is a good backup even if the group does not learn of it.
     let unrecorded = match doubt {
         Some(doubt) => Some(doubt),
-        None => backup.record(&client).await.err().map(|failure| failure.message),
+        None => backup.record(client).await.err().map(|failure| failure.message),
     };
     let warnings = backup.warnings(unrecorded.as_deref());
     add_fields(&mut view.json, Created::new(&backup, unrecorded.is_none()));

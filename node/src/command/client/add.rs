@@ -5,7 +5,6 @@ use crate::cli::global::default_partition;
 use crate::command::credentials::NewCredentials;
 use crate::command::prelude::*;
 use keyraft::operations::client_folder::{CONFIG, FolderContents};
-use keyraft::operations::clients::partitions_of;
 use keyraft_core::domain::{ApplicationName, Certification, ClientRole, KeyDefaults, LoginMethod, NewClient};
 use keyraft_protocol::EnrollmentPurpose;
 
@@ -99,7 +98,7 @@ pub(crate) async fn certify_client(
     purpose: &Certification,
 ) -> Result<CommandOutput> {
     let objects = client.objects()?;
-    let contents = FolderContents::read(&objects, &partitions_of(&client, name).await?).await?;
+    let contents = FolderContents::read(client, &client.partitions_of(name).await?).await?;
     let new = NewCredentials::begin(out, &format!("client-{name}"), CONFIG)?;
     let answer = objects.certify(name, &new.signing_request()?, purpose).await;
     new.finish(answer, &contents.config(), &contents.kmip_authorities)?;

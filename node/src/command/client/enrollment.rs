@@ -8,7 +8,6 @@ use crate::encoding::to_pem;
 use crate::output::name_value_table;
 use crate::secret;
 use keyraft::operations::client_folder::{CONFIG, FolderContents};
-use keyraft::operations::clients::{partitions_of, record};
 use keyraft::operations::files::{NewFile, prepare_folder};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{
@@ -78,7 +77,7 @@ impl Folder<'_> {
         let password = password.transpose()?;
         let status = client.status().await?;
         let ClientDetails { certificate: previous, keys, .. } =
-            record(&client, &status, name).await?.unwrap_or_default().details;
+            client.client_record(&status, name).await?.unwrap_or_default().details;
         let is_plain = self.is_plain && previous.as_ref().is_none_or(|it| it.used_by != CertificateUse::Kmip);
         let (used_by, default_days) = match is_plain {
             true => (CertificateUse::Module, MODULE_DAYS),
@@ -130,7 +129,7 @@ impl Folder<'_> {
             _ => {
                 let help =
                     format!("the folder {} is complete: see 'keyraft client show {name}'", out.display());
-                let after = record(&client, &status, name).await;
+                let after = client.client_record(&status, name).await;
                 after.map_err(|failure| CommandError { help, ..failure.into() })?.unwrap_or_default().details
             }
         };
@@ -230,9 +229,9 @@ async fn read_contents(
             rows.retain(|row| Some(&row.name) == new.partition.as_ref());
             rows
         }
-        EnrollmentPurpose::Renew { .. } => partitions_of(&client, name).await?,
+        EnrollmentPurpose::Renew { .. } => client.partitions_of(name).await?,
     };
-    Ok(FolderContents::read(&client.objects()?, &partitions).await?)
+    Ok(FolderContents::read(client, &partitions).await?)
 }
 
 /// Certificates (DER) as a PEM file.

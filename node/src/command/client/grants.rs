@@ -6,7 +6,7 @@ use crate::command::own_lists::{self, Listed};
 use crate::command::partition::{Roles, roles_json, roles_text};
 use crate::command::prelude::*;
 use crate::output::name_value_table;
-use keyraft::operations::clients::{self, quotas_of, roles_by_client};
+use keyraft::operations::{quotas_of, roles_by_client};
 use keyraft_core::domain::{ClientRecord, ClientRole, PartitionId, Principal, Resource};
 use keyraft_protocol::{ClientRow, OwnList, OwnListRequest, PartitionRow, QuotaRow};
 
@@ -14,13 +14,13 @@ pub(crate) async fn list_all(client: Requests<'_>) -> Result<CommandOutput> {
     let status = client.status().await?;
     let usual = async {
         let clients = client.request(typed::clients()).await?;
-        Ok((clients, clients::records(&client, &status).await?))
+        Ok((clients, client.client_records(&status).await?))
     };
     let (source, list) = own_lists::usual_or_own(client, OwnListRequest::Clients, usual).await?;
     let (clients, details) = match list {
         Listed::Usual(all) => all,
         Listed::Own(OwnList::Clients(clients, details)) => {
-            (clients, clients::own_records(&client, &status, details).await?)
+            (clients, client.own_client_records(&status, details).await?)
         }
         Listed::Own(_) => return Err(ApiError::unexpected_answer().into()),
     };
@@ -38,7 +38,7 @@ pub(crate) async fn show_one(client: Requests<'_>, who: &Principal) -> Result<Co
     let status = client.status().await?;
     let partitions = client.request(typed::partitions()).await?;
     let record = match row {
-        Some(row) => clients::record(&client, &status, &row.name).await?,
+        Some(row) => client.client_record(&status, &row.name).await?,
         None => None,
     };
     Ok(show_client(who, row, record.as_ref(), &partitions, &client.request(typed::quotas()).await?))
@@ -52,7 +52,7 @@ pub(crate) async fn set_role(
     role: Option<ClientRole>,
 ) -> Result<CommandOutput> {
     let before = client.request(typed::partitions()).await?;
-    clients::set_role(&client.objects()?, who, partition, role).await?;
+    client.set_role(who, partition, role).await?;
     Ok(changed_grants(who, partition, &before, &client.request(typed::partitions()).await?))
 }
 

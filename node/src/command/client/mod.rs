@@ -21,8 +21,6 @@ use crate::serve::client_folder::committed_topology;
 use add::{ClientAdd, add_or_replace};
 use enrollment::{CertificateOptions, Folder, certificates_pem};
 use grants::{list_all, set_role, show_one};
-use keyraft::operations::client_folder::kmip_authorities;
-use keyraft::operations::clients;
 use keyraft_client::config::ClientFile;
 use keyraft_core::domain::{
     ApplicationName, ClientChange, ClientRole, KeyDefaults, LoginMethod, ManagementChange, Principal,
@@ -251,7 +249,7 @@ impl Action for ClientCommand {
             Self::List => list_all(client).await,
             Self::Show { client: who } => show_one(client, who).await,
             Self::Remove { name } => {
-                clients::remove(&client, name).await?;
+                client.remove_client(name).await?;
                 Ok(CommandOutput::done(format!("the client {name} was removed")))
             }
             Self::Config { .. } => Err(needs_no_member()),
@@ -284,7 +282,7 @@ async fn resume(client: Requests<'_>, who: Option<&Principal>) -> Result<Command
 }
 
 async fn authority(client: Requests<'_>, only_kmip: bool) -> Result<CommandOutput> {
-    let (topology, kmip) = (committed_topology(client).await?, kmip_authorities(&client).await?);
+    let (topology, kmip) = (committed_topology(client).await?, client.kmip_authorities().await?);
     let pem = match only_kmip {
         true if kmip.is_empty() => certificates_pem(&[topology.authority]),
         true => certificates_pem(&kmip),

@@ -5,7 +5,6 @@ use crate::command::report::spinner;
 use crate::engine;
 use crate::output::DependencyView;
 use crate::secret::SecretSource;
-use keyraft::operations::status::gather::dependencies;
 use keyraft_protocol::{Damage, DamagedPart, ScrubReport};
 
 /// Test the capabilities of the token with temporary keys, and look for problems
@@ -55,7 +54,7 @@ impl Action for Check {
         let report = if self.deep { Some(scrub(client, global.json).await?) } else { None };
         let ask = async {
             let group = client.status().await.ok()?;
-            Some((dependencies(&client, &group).await.ok()?, group.members))
+            Some((client.dependencies(&group).await.ok()?, group.members))
         };
         // A copy of a member refuses this until the deadline, and its finding must still be shown.
         let notes = async { Ok(tokio::time::timeout(limits::ATTEMPT, ask).await.ok().flatten()) };

@@ -6,7 +6,6 @@ use crate::command::prelude::*;
 use crate::status::show;
 use keyraft::Verdict;
 use keyraft::operations::status::StatusReport;
-use keyraft::operations::status::gather::gather;
 use keyraft_core::escape;
 use std::io::{ErrorKind, IsTerminal, Write};
 
@@ -105,7 +104,7 @@ pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
 }
 
 async fn report(client: Requests<'_>) -> Result<StatusReport> {
-    let answers = gather(&client, client.status().await?).await?;
+    let answers = client.gather_status(client.status().await?).await?;
     Ok(StatusReport::new(&answers, Clock.unix()))
 }
 

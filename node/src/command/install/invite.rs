@@ -2,7 +2,7 @@
 
 use crate::command::prelude::*;
 use crate::setup;
-use keyraft::operations::members::{INVITATION_LIFE_SECONDS, prepare_invitation};
+use keyraft::operations::INVITATION_LIFE_SECONDS;
 
 /// Print an invitation for one new member
 #[derive(Debug, Args)]
@@ -53,7 +53,7 @@ impl Action for Invite {
 impl Invite {
     /// Accepts the new member's token if that is wanted, and returns the request for the invitation.
     async fn request(&self, client: Requests<'_>) -> Result<typed::TypedRequest<String>> {
-        Ok(prepare_invitation(&client, self.life, self.standby, self.accept_token.as_deref()).await?)
+        Ok(client.prepare_invitation(self.life, self.standby, self.accept_token.as_deref()).await?)
     }
 }
 

@@ -57,16 +57,17 @@ impl Action for KeyCopy {
             ));
         }
         let other = connect_as_operator(folder, None, limit).await?;
-        let group = Requests::new(&other, limit).in_partition(partition).await.map_err(|problem| {
-            match problem.exit {
-                Exit::NotFound => CommandError::new(
-                    Exit::NotFound,
-                    format!("the other group has no partition '{partition}'. Nothing was copied"),
-                    "create it there, or name another one with --to-partition",
-                ),
-                _ => problem,
-            }
-        })?;
+        let group =
+            Requests::new(&other, limit).in_partition(partition).await.map_err(CommandError::from).map_err(
+                |problem| match problem.exit {
+                    Exit::NotFound => CommandError::new(
+                        Exit::NotFound,
+                        format!("the other group has no partition '{partition}'. Nothing was copied"),
+                        "create it there, or name another one with --to-partition",
+                    ),
+                    _ => problem,
+                },
+            )?;
         let ids = ids_of(&originals);
         let is_protected = source.protected().await?.iter().any(|object| ids.contains(object));
         let target = group.objects()?.protecting(is_protected);

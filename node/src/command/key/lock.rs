@@ -5,7 +5,6 @@ use super::selection::ids_of;
 use crate::cli::confirmation::should_ask;
 use crate::command::prelude::*;
 use crate::output::{describe_object, describe_objects};
-use keyraft::operations::finality;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyFingerprint,
     KeyLock, Unlocked,
@@ -88,7 +87,7 @@ impl Action for KeysToLock {
                 ))?;
             }
             lock_keys(objects, &chosen).await?;
-            not_final = finality::confirm(&client, group.applied).await.err().map(Into::into);
+            not_final = client.confirm_after(group.applied).await.err().map(Into::into);
         }
         let rows = if self.all { &chosen } else { &found };
         let locks =

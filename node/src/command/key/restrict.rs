@@ -3,7 +3,6 @@
 use super::lookup::{KeyLookup, KeyRole};
 use crate::command::prelude::*;
 use crate::output::describe_object;
-use keyraft::operations::finality;
 use keyraft_core::domain::{AttributeType as A, LogIndex};
 use keyraft_protocol::unextractable;
 
@@ -29,7 +28,7 @@ impl Action for KeyRestrict {
         let changed = row.is(A::EXTRACTABLE, true) || row.is(A::SENSITIVE, false);
         if !changed {
             // An earlier run may have made the change while a member was away.
-            finality::confirm(&client, LogIndex(0)).await?;
+            client.confirm_after(LogIndex(0)).await?;
         } else if let Some(why) = obstacle(&row) {
             let what = format!("{} stays as it is, because {why}", describe_object(&row));
             return Err(CommandError::refused(what, "replace it by a new key"));

@@ -3,7 +3,6 @@
 use super::remove::{Statement, removed_before};
 use crate::command::member_lookup::warn_if_last;
 use crate::command::prelude::*;
-use keyraft::operations::{clients, members};
 
 /// The members that leave.
 #[derive(Debug, Args)]
@@ -51,7 +50,7 @@ impl Leave {
         for (id, name) in leaving {
             let group = client.request(typed::status_at_read_index()).await?;
             if let Some(member) = id {
-                if let Some(why) = members::quorum_lost_with(&client, &group, member).await? {
+                if let Some(why) = client.quorum_lost_with(&group, member).await? {
                     let what = format!("{member} ('{name}') cannot leave now: {why}");
                     return Err(CommandError::refused(
                         what,
@@ -64,7 +63,7 @@ impl Leave {
                 }
                 client.request_if_allowed(&group, typed::check_removal(member)).await?;
                 if group.primary == id {
-                    members::step_down(&client, successor).await?;
+                    client.step_down(successor).await?;
                 }
                 // A later removal covers the earlier ones, which a member that leaves next may have lacked.
                 let removed;
@@ -73,7 +72,7 @@ impl Leave {
                 left.clients.extend(removed.clients);
                 left.members.push(member.to_string());
             } else {
-                left.clients.extend(clients::remove_unrecorded_of_machine(&client, &group, &name).await?);
+                left.clients.extend(client.remove_unrecorded_clients(&group, &name).await?);
             }
         }
         let mut lines: Vec<_> =

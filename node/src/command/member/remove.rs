@@ -3,8 +3,7 @@
 use crate::command::member_lookup::{find_member, warn_if_last};
 use crate::command::prelude::*;
 use crate::command::repair::force_quorum::confirm_group;
-use keyraft::operations::finality;
-use keyraft::operations::members::{self, Removed};
+use keyraft::operations::{Removed, last_removed_named, removed_named};
 use keyraft_core::domain::{Feature, LogIndex, MachineState, ManagementChange};
 use std::io::stdin;
 
@@ -73,7 +72,7 @@ impl Remove {
         if self.machine.stated().is_none() || !is_in_sync {
             return Ok(());
         }
-        let Some(old) = members::last_removed_named(group, name) else { return Ok(()) };
+        let Some(old) = last_removed_named(group, name) else { return Ok(()) };
         Err(CommandError::usage(
             format!(
                 "'{name}' is the name of {member}, which is in sync, and of the removed member {old}. Nothing was changed"
@@ -87,7 +86,7 @@ impl Remove {
 pub(super) fn removed_before(group: &GroupStatus, member: &MemberName) -> Option<MemberId> {
     match member {
         MemberName::Id(id) => group.members.iter().all(|row| row.member != *id).then_some(*id),
-        MemberName::Name(name) => members::removed_named(group, name),
+        MemberName::Name(name) => removed_named(group, name),
     }
 }
 
@@ -102,7 +101,7 @@ async fn ask(
     let mut warnings = warn_if_last(client, group, member).await;
     // The group refuses to remove its primary or an unknown member, and says why.
     let is_removable = name.is_some() && group.primary != Some(member);
-    if is_removable && let Ok(Some(warning)) = members::quorum_lost_with(&client, group, member).await {
+    if is_removable && let Ok(Some(warning)) = client.quorum_lost_with(group, member).await {
         eprintln!("warning: {warning}");
         warnings.push(warning);
     }
@@ -135,7 +134,7 @@ impl Statement {
         if let Some(machine) = self.stated().filter(|_| group.supports(Feature::Finality)) {
             client.manage(ManagementChange::DeclareMachine(member, machine)).await?;
         }
-        Ok(finality::confirm(&client, LogIndex(0)).await.err().map(Into::into))
+        Ok(client.confirm_after(LogIndex(0)).await.err().map(Into::into))
     }
 
     /// Removes a member, and returns the error for a removal that is not final. The removal never waits for the statement,
@@ -147,11 +146,11 @@ impl Statement {
         member: MemberId,
         global: &Global,
     ) -> Result<(Removed, Option<CommandError>)> {
-        let mut removed = members::remove(&client, group, member).await?;
+        let mut removed = client.remove_member(group, member).await?;
         if let Some(machine) = self.stated() {
             declare(client, &mut removed, member, machine).await?;
         }
-        let mut verdict = removed.confirm(&client).await;
+        let mut verdict = removed.confirm(client).await;
         let is_silent =
             verdict.as_ref().is_err_and(|failure| failure.lacking.iter().any(|(id, _)| *id == Some(member)));
         let question = format!(
@@ -160,7 +159,7 @@ impl Statement {
         );
         if is_silent && global.should_ask() && confirm(&question).is_ok() {
             declare(client, &mut removed, member, MachineState::Off).await?;
-            verdict = removed.confirm(&client).await;
+            verdict = removed.confirm(client).await;
         }
         Ok((removed, verdict.err().map(Into::into)))
     }
@@ -173,7 +172,7 @@ async fn declare(
     machine: MachineState,
 ) -> Result<()> {
     if removed.accept_statement() {
-        return client.manage(ManagementChange::DeclareMachine(member, machine)).await;
+        return Ok(client.manage(ManagementChange::DeclareMachine(member, machine)).await?);
     }
     removed.warnings.push(format!(
         "the group cannot record now that the machine is {machine}. If 'keyraft status' names it later, run 'keyraft member \

@@ -92,7 +92,7 @@ impl Action for ValueList {
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
         let (objects, prefix) = (client.objects()?, self.prefix.as_deref().unwrap_or_default());
         let (rows, revision) =
-            operations::values::list(&objects, prefix, false, self.read.consistency()).await?;
+            operations::list_values(&objects, prefix, false, self.read.consistency()).await?;
         let cells = rows.iter().map(|row| {
             vec![
                 quoted(&row.name).into(),

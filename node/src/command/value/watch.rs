@@ -5,7 +5,7 @@ use crate::command::report::write_out;
 use crate::member_client::on_thread;
 use crate::process;
 use keyraft::WatchPosition;
-use keyraft::operations::values::{is_temporary, to_position, to_watch_position};
+use keyraft::operations::{is_temporary, to_position, to_watch_position};
 use keyraft_client::objects::ValueError;
 use keyraft_protocol::ValueChange;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};

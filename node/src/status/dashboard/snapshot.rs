@@ -3,7 +3,6 @@
 use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::{MemberClient, Requests};
 use keyraft::operations::status::StatusReport;
-use keyraft::operations::status::gather::gather_partly;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::MemberId;
 use keyraft_protocol::{CoverageGaps, MemberActivity, PartitionRow, typed};
@@ -34,7 +33,8 @@ impl Snapshot {
 
     async fn ask(client: &MemberClient) -> Result<Self> {
         let client = Requests::new(client, DASHBOARD_REQUEST_TIMEOUT);
-        let answers = async { Ok::<_, CommandError>(gather_partly(&client, client.status().await?).await?) };
+        let answers =
+            async { Ok::<_, CommandError>(client.gather_status_partly(client.status().await?).await?) };
         // At the same time, because each waits for silent members.
         let (answers, partitions, activity, gaps) = tokio::join!(
             answers,

@@ -4,7 +4,6 @@
 //! The members know each other's addresses, so they run in network namespaces.
 
 use super::upgrade::tar;
-use keyraft::operations::requests::request_if_allowed;
 use keyraft_core::domain::{Feature, Release};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::typed;
@@ -126,9 +125,9 @@ async fn check_gate(group: &Group) {
 
     // `member remove` takes its warnings from these answers.
     let member = objects(&group.members[0].socket, STEP_LIMIT);
-    let certificates = request_if_allowed(member.requests(), &status, typed::certificates()).await;
+    let certificates = member.requests().request_if_allowed(&status, typed::certificates()).await;
     assert!(certificates.expect("are answered").is_some());
-    let dependencies = request_if_allowed(member.requests(), &status, typed::dependencies()).await;
+    let dependencies = member.requests().request_if_allowed(&status, typed::dependencies()).await;
     let dependencies = dependencies.expect("are answered").expect("are asked for");
     assert!(dependencies.silent.is_empty(), "every envelope is read");
     assert!(dependencies.rows.is_empty() || dependencies.keys >= 3, "{dependencies:?}");

@@ -1,10 +1,9 @@
 //! The files with which a client or an operator reaches the group.
 
-use super::files::NewFile;
-use super::partitions::token_uri;
-use super::request;
+use crate::calls::Requests;
+use crate::operations::files::NewFile;
+use crate::partitions::token_uri;
 use keyraft_client::config::ClientFile;
-use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE};
 use keyraft_client::protocol::{ApiError, KmipAuthorityRequest, PartitionRow, Topology, typed};
 use keyraft_client::text::to_pem;
@@ -19,7 +18,7 @@ pub const CONFIG: &str = "client.toml";
 pub struct FolderContents {
     /// The addresses of the members.
     pub members: Vec<String>,
-    /// See [`kmip_authorities`].
+    /// See [`Requests::kmip_authorities`].
     pub kmip_authorities: Vec<Vec<u8>>,
     /// The tokens of the client's partitions.
     pub token_uris: Vec<String>,
@@ -27,13 +26,17 @@ pub struct FolderContents {
 
 impl FolderContents {
     /// Asks the group, for a client of these partitions.
-    pub async fn read(
-        group: &ObjectClient<impl SendRequest>,
-        partitions: &[PartitionRow],
-    ) -> Result<Self, ApiError> {
+    pub async fn read(group: Requests<'_>, partitions: &[PartitionRow]) -> Result<Self, ApiError> {
         Ok(Self {
-            members: group.settings().await?.members.into_values().map(|member| member.address).collect(),
-            kmip_authorities: kmip_authorities(group).await?,
+            members: group
+                .objects()?
+                .settings()
+                .await?
+                .members
+                .into_values()
+                .map(|member| member.address)
+                .collect(),
+            kmip_authorities: group.kmip_authorities().await?,
             token_uris: partitions.iter().map(token_uri).collect(),
         })
     }
@@ -46,9 +49,11 @@ impl FolderContents {
     }
 }
 
-/// The certificates (DER) that KMIP clients must trust, as a member knows them.
-pub async fn kmip_authorities(group: &impl SendRequest) -> Result<Vec<Vec<u8>>, ApiError> {
-    request(group, typed::kmip_authority(KmipAuthorityRequest::Show)).await
+impl Requests<'_> {
+    /// The certificates (DER) that KMIP clients must trust, as a member knows them.
+    pub async fn kmip_authorities(self) -> Result<Vec<Vec<u8>>, ApiError> {
+        self.request(typed::kmip_authority(KmipAuthorityRequest::Show)).await
+    }
 }
 
 /// The files certificate.pem and authority.pem.
