@@ -6,7 +6,7 @@ use crate::command::own_lists::{self, Listed};
 use crate::command::partition::{Roles, roles_json, roles_text};
 use crate::command::prelude::*;
 use crate::output::name_value_table;
-use keyraft::operations::{quotas_of, roles_by_client};
+use keyraft::operations::{Records, quotas_of, roles_by_client};
 use keyraft_core::domain::{ClientRecord, ClientRole, PartitionId, Principal, Resource};
 use keyraft_protocol::{ClientRow, OwnList, OwnListRequest, PartitionRow, QuotaRow};
 
@@ -88,7 +88,7 @@ fn changed_grants(
 
 fn list_clients(
     clients: &[ClientRow],
-    details: &clients::Records,
+    details: &Records,
     partitions: &[PartitionRow],
     suspended: &[Principal],
 ) -> CommandOutput {
