@@ -17,13 +17,13 @@ use keyraft_core::limits;
 use keyraft_custody::admission::JoinSecret;
 use std::collections::BTreeSet;
 
-/// The settings that all peers share.
+/// The settings that all peers share. Until the secret is read, `S` is its source.
 #[derive(Clone, Debug)]
-pub struct Formation {
+pub struct Formation<S = JoinSecret> {
     /// The advertised addresses of all members, as [`check_peers`] returns them.
     pub peers: BTreeSet<String>,
     /// The secret that admits them.
-    pub secret: JoinSecret,
+    pub secret: S,
     /// True if an empty member replaces its dead namesake, and a removed one joins again.
     pub rejoin: bool,
     /// True if the group is known to exist, so that empty peers wait for it instead of creating one.
@@ -32,6 +32,13 @@ pub struct Formation {
     pub creation_request: Option<std::path::PathBuf>,
     /// The operators whose certificates a holder of the secret may get.
     pub operators: Vec<Name>,
+}
+
+impl<S> Formation<S> {
+    pub fn with_secret(self, secret: JoinSecret) -> Formation {
+        let Self { peers, rejoin, only_join, creation_request, operators, .. } = self;
+        Formation { peers, secret, rejoin, only_join, creation_request, operators }
+    }
 }
 
 /// Why a list of peers cannot be used. In a message it follows the name of the list.

@@ -15,6 +15,7 @@ mod assembly; // connects the features
 mod backup; // reads a backup with the recovery key
 mod check; // checks a member before it serves
 mod compat; // follows the group's feature level
+mod config; // the settings
 mod conflict_file; // records a conflict of histories
 mod engine; // a running member
 mod epoch; // continues a group with one member, after a majority or all tokens are lost
@@ -30,17 +31,17 @@ mod token_login; // opens and unlocks the token, and remembers refused PINs
 mod token_reopening; // decides when a failed token is opened anew
 mod unlock; // decrypts the envelope keys
 
-use crate::addresses::AddressHost;
 use crate::admission::DomainStoreError;
 pub use crate::admission::machine_secrets::{SecretFiles, private_key_finding};
 pub use crate::data_dir::{self, old_data_dir};
-use crate::raft::{ConsensusError, Timings};
-use crate::transport::{KmipConfig, pki};
+use crate::raft::ConsensusError;
+use crate::transport::pki;
 pub use backup::{BackupObject, LockedTarget, RewrapError, VerifiedBackup};
 pub use check::{
     Examination, Findings, StoredCertificates, check, check_store, check_with_certificates, examine,
     short_pin_note, unlock_stopped,
 };
+pub use config::{InvalidSetting, MemberConfig};
 pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
 pub use epoch::{RecoveryCheck, RecoveryPlan, RestoreReport};
@@ -48,45 +49,17 @@ pub use find_group::{Found, find_group, is_removed};
 pub use init::{InitGroup, confirm_init, init};
 pub use join::{JoinReport, confirm_join, join, join_through, rejoin_through, rejoin_with_new_token};
 use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, TokenCapabilities, UnsupportedLevel};
-use keyraft_custody::admission::Domain;
 use keyraft_state::State;
-use keyraft_token::{MemberKeys, TokenConfig, TokenError, TokenErrorCause};
+use keyraft_token::{MemberKeys, TokenError, TokenErrorCause};
 pub use monitor::{Health, Monitor};
 pub use restart_backoff::RestartBackoff;
 pub use setup_attempt::SetupAttempt;
-use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use token_login::open_token;
 pub use token_login::{PinAttempt, REFUSED_PINS_FILE, log_in_to_device, try_token, unlock_token};
 pub use token_reopening::TokenProbe;
 
 pub use crate::requests::Service;
-
-#[derive(Clone)]
-pub struct MemberConfig {
-    /// Its data directory.
-    pub dir: PathBuf,
-    pub name: String,
-    /// Where it listens for members.
-    pub listen: SocketAddr,
-    /// The `host:port` under which other members reach it.
-    pub advertise: String,
-    /// Its Unix socket for local clients.
-    pub socket: PathBuf,
-    /// User ids that may use the socket, besides root and the member's own user.
-    pub socket_users: Vec<u32>,
-    /// Its KMIP port, if it has one.
-    pub kmip: Option<KmipConfig>,
-    pub token: TokenConfig,
-    /// The cloning domain with which it joins, and recovers from the loss of its token.
-    pub domain: Domain,
-    pub timings: Timings,
-    /// Network interfaces whose state is considered when the primary is selected.
-    pub monitored_interfaces: Vec<String>,
-    /// Holds virtual addresses on its machine. Without one, this member is passed over as a holder.
-    pub address_host: Option<Arc<dyn AddressHost>>,
-}
 
 /// Why a member cannot be created or started.
 #[derive(Debug, thiserror::Error)]

@@ -100,7 +100,7 @@ impl Global {
     pub(crate) fn socket_path(&self) -> Result<PathBuf> {
         match &self.socket {
             Some(path) => Ok(path.clone()),
-            None => Ok(Config::load(&self.config)?.socket),
+            None => Ok(Config::load(&self.config)?.member.socket),
         }
     }
 
@@ -137,7 +137,7 @@ impl Global {
     pub(crate) fn load_stopped_member_config(&self) -> Result<Config> {
         let config = self.load_member_config()?;
         process::check_data_owner(&config)?;
-        keyraft_migrate::finish_interrupted(&config.data).map_err(migrate_error)?;
+        keyraft_migrate::finish_interrupted(&config.member.dir).map_err(migrate_error)?;
         Ok(config)
     }
 }

@@ -1,4 +1,4 @@
-//! The engine's settings for a configuration. They contain its secrets, which are read here.
+//! Reads the secrets of a configuration, which complete its settings.
 
 use super::{Config, TOKEN_LABEL_MAX_BYTES};
 use crate::addresses::LinuxHost;
@@ -6,8 +6,9 @@ use crate::config::inputs::Inputs;
 use crate::exit::{CommandError, Exit, Result};
 use crate::secret::SecretPurpose;
 use keyraft_custody::admission::Domain;
+use keyraft_engine::formation::Formation;
 use keyraft_engine::member::MemberConfig;
-use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig};
+use keyraft_token::{Pin, TokenConfig};
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
@@ -27,51 +28,31 @@ impl Config {
             return None;
         }
         let domain = inputs.take(self.read_cloning_domain());
-        Some(MemberConfig {
-            dir: self.data.clone(),
-            name: self.name.clone(),
-            listen: self.listen,
-            advertise: self.advertise.clone(),
-            socket: self.socket.clone(),
-            socket_users: self.socket_users.clone(),
-            token: self.token_config(pin?),
-            domain: domain?,
-            timings: self.timings,
-            kmip: self.kmip.clone(),
-            monitored_interfaces: self.monitored_interfaces.clone(),
-            address_host: Some(Arc::new(LinuxHost::default())),
-        })
+        let address_host = Arc::new(LinuxHost::default());
+        Some(MemberConfig { address_host: Some(address_host), ..self.member.clone().complete(pin?, domain?) })
     }
 
     pub(crate) fn token_config(&self, pin: Option<Pin>) -> TokenConfig {
-        let token = &self.token;
-        let source = match &token.module {
-            Some(path) => ModuleSource::Library { path: path.clone() },
-            None => ModuleSource::Embedded { dir: self.data.join("token") },
-        };
-        let slot = match (&token.label, &token.serial) {
-            (_, Some(serial)) => SlotChoice::Serial(serial.clone()),
-            (Some(label), None) if token.module.is_some() => SlotChoice::Label(label.clone()),
-            _ => token.slot.map_or(SlotChoice::Only, SlotChoice::Number),
-        };
-        TokenConfig {
-            source,
-            slot,
-            pin,
-            residency: token.residency,
-            fips: token.fips,
-            settings: token.settings.clone(),
-        }
+        TokenConfig { pin, ..self.member.token.clone() }
+    }
+
+    /// The peers with their secret.
+    pub(crate) fn read_formation(&self) -> Result<Option<Formation>> {
+        let Some(formation) = self.formation.clone() else { return Ok(None) };
+        let (_, secret) = formation.secret.read_join_secret()?;
+        Ok(Some(formation.with_secret(secret)))
     }
 
     /// The label of a token that is created for this member.
-    pub(crate) fn token_label(&self) -> String {
-        self.token.label.clone().unwrap_or_else(|| self.name.chars().take(TOKEN_LABEL_MAX_BYTES).collect())
+    pub(crate) fn new_token_label(&self) -> String {
+        self.token_label
+            .clone()
+            .unwrap_or_else(|| self.member.name.chars().take(TOKEN_LABEL_MAX_BYTES).collect())
     }
 
     /// None if the token has a protected authentication path.
     pub(crate) fn read_token_pin(&self) -> Result<Option<Pin>> {
-        let Some(source) = &self.token.pin else { return Ok(None) };
+        let Some(source) = &self.token_pin else { return Ok(None) };
         let pin = source.read(SecretPurpose::TokenPin)?.to_string();
         Ok(Some(if source.is_sealed() { Pin::from_device(pin) } else { Pin::new(pin) }))
     }

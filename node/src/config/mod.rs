@@ -4,9 +4,9 @@
 //!
 //! 1. serde reads it into the types of `file`, whose values check themselves. The same types give the example file and
 //!    the manual's reference, so that neither can describe a key that does not exist.
-//! 2. [`Config::parse`] checks what concerns several keys, resolves paths against the file's directory, and applies the
-//!    defaults. Options that describe a member, such as those of `setup` and `token check`, are written as such a file and
-//!    take the same way, so they have no checks or defaults of their own.
+//! 2. [`Config::parse`] begins with the engine's defaults, sets what the file has, with paths resolved against its
+//!    directory, and lets the engine check the result. It adds only the rules that concern how a file is written. Options
+//!    that describe a member, such as those of `setup` and `token check`, are written as such a file and take the same way.
 //! 3. The file names only the sources of secrets. They are read when a command needs the member itself, so a command that
 //!    only looks for the socket needs no access to them, and reading a file changes nothing.
 //!
@@ -14,29 +14,28 @@
 //! be a secret in the wrong place.
 
 mod file; // the file as it is written
-mod formation; // the peers
 pub mod inputs; // reports all problems of the inputs at once
-mod member; // the engine's settings, with the secrets
+mod member; // reads the secrets
 mod schema; // the example, the reference, and errors about single keys
 pub(crate) mod secret_files; // the secrets beside the file
 #[cfg(test)]
 mod tests;
 mod values; // the types of values
 
-pub use formation::FormationSection;
 pub use schema::{example, reference};
 
 use crate::exit::{CommandError, Exit, Result};
 use crate::secret::SecretSource;
 use crate::secret::pin_key::PinKey;
-use file::{DomainFile, File, LogFile, MemberFile, TimingsFile, TokenFile};
+use file::{DomainFile, File, FormationFile, LogFile, MemberFile, TokenFile};
 use keyraft_client::toml_file::{self, Lines, TomlError};
-use keyraft_core::domain::{HostPort, Residency};
+use keyraft_core::domain::{HostPort, Name, Residency};
 use keyraft_core::limits;
-use keyraft_engine::raft::{Timings, TimingsError, check_timings};
-use keyraft_engine::transport::KmipConfig;
-use keyraft_engine::transport::pki::kmip::host_names;
-use keyraft_token::{KeyUri, OaepHash, TokenSettings};
+use keyraft_engine::formation::{Formation, check_peers};
+use keyraft_engine::member::{InvalidSetting, MemberConfig};
+use keyraft_engine::raft::TimingsError;
+use keyraft_engine::transport::{KmipConfig, SOCKET_PATH_MAX_BYTES};
+use keyraft_token::{KeyUri, ModuleSource, OaepHash, SlotChoice, TokenConfig};
 use serde_path_to_error::Segment;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -46,56 +45,26 @@ use std::path::{Path, PathBuf};
 use tracing::level_filters::LevelFilter;
 use values::{Fips, HashName, LogFormat, Login, ResidencyName, Text, duration_or};
 
-/// The checked configuration of a member.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The checked settings of a member, the sources of its secrets, and what only its process needs.
+#[derive(Clone, Debug)]
 pub struct Config {
     pub path: PathBuf,
-    pub name: String,
-    pub data: PathBuf,
-    pub listen: SocketAddr,
-    /// The address for other members.
-    pub advertise: String,
-    /// The address for monitoring. None disables it.
-    pub metrics: Option<SocketAddr>,
-    /// The KMIP port. None disables it.
-    pub kmip: Option<KmipConfig>,
-    pub socket: PathBuf,
-    /// User ids that may use the socket, besides root and the member's own user.
-    pub socket_users: Vec<u32>,
-    /// The folder of a client, whose list of members is kept up to date.
-    pub client_folder: Option<PathBuf>,
-    /// Network interfaces whose state is considered when the primary is selected.
-    pub monitored_interfaces: Vec<String>,
-    pub token: TokenSection,
+    pub member: MemberConfig<()>,
+    /// The token's user PIN. None if the token has a protected authentication path.
+    pub token_pin: Option<SecretSource>,
+    /// `token.label`, which also names a token that is created.
+    pub token_label: Option<String>,
+    /// Environment variables for the token's library.
+    pub token_environment: BTreeMap<String, String>,
     pub domain: String,
     pub domain_secret: SecretSource,
     /// The peers of a group that forms itself.
-    pub formation: Option<FormationSection>,
+    pub formation: Option<Formation<SecretSource>>,
+    /// The address for monitoring. None disables it.
+    pub metrics: Option<SocketAddr>,
+    /// The folder of a client, whose list of members is kept up to date.
+    pub client_folder: Option<PathBuf>,
     pub log: LogSection,
-    pub timings: Timings,
-}
-
-/// How the token is selected and opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TokenSection {
-    /// The library; None for the embedded token.
-    pub module: Option<PathBuf>,
-    /// The label, if the token is selected by it.
-    pub label: Option<String>,
-    /// The serial number, if the token is selected by it.
-    pub serial: Option<String>,
-    /// The number of the slot, if the token is selected by it.
-    pub slot: Option<u64>,
-    /// The user PIN. None if the token has a protected authentication path.
-    pub pin: Option<SecretSource>,
-    /// How imported keys are stored. None for the default of the token.
-    pub residency: Option<Residency>,
-    /// Whether the member is in FIPS mode. None to ask the token.
-    pub fips: Option<bool>,
-    /// Environment variables for the library.
-    pub environment: BTreeMap<String, String>,
-    /// What only some devices need.
-    pub settings: TokenSettings,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,11 +137,6 @@ impl Config {
         file.and_then(|file| Self::from_file(path, file)).map_err(locate)
     }
 
-    /// The peers with their secret.
-    pub(crate) fn read_formation(&self) -> Result<Option<keyraft_engine::formation::Formation>> {
-        self.formation.as_ref().map(FormationSection::read).transpose()
-    }
-
     /// True if the member replaces its dead namesake, and joins again after its removal.
     pub(crate) fn rejoins(&self) -> bool {
         self.formation.as_ref().is_some_and(|formation| formation.rejoin)
@@ -180,54 +144,58 @@ impl Config {
 
     fn from_file(path: &Path, mut file: File) -> Checked<Self> {
         let dir = path.parent().unwrap_or(Path::new("/"));
-        let member = file.member;
-        check_text("member.name", &member.name.0, limits::TEXT_MAX_BYTES)?;
+        check_text("member.name", &file.member.name.0, limits::TEXT_MAX_BYTES)?;
         check_text("domain.name", &file.domain.name.0, limits::TEXT_MAX_BYTES)?;
-        let kmip = kmip_port(dir, &member)?;
-        let data = dir.join(member.data.0);
-        let socket = member.socket.map_or_else(|| data.join("keyraft.sock"), |socket| dir.join(socket.0));
-        if socket.as_os_str().len() > SOCKET_PATH_MAX_BYTES {
-            let why = format!(
-                "results in {}, but the path of a socket can have at most {SOCKET_PATH_MAX_BYTES} bytes",
-                socket.display()
-            );
-            return Err(config_error("member.socket", why, "choose a shorter path, for example below /run"));
-        }
-        let advertise = advertise_address(member.advertise.map(String::from), member.listen)?;
-        let (pin, domain_secret) = match sealed_source(dir, &data, &file.token, &file.domain)? {
+        let (metrics, client_folder) = (file.member.metrics, file.member.client_folder.take());
+        let mut member = member_section(dir, file.member)?;
+        let (token_pin, domain_secret) = match sealed_source(dir, &member.dir, &file.token, &file.domain)? {
             Some(sealed) => (Some(sealed.clone()), sealed),
             None => (token_pin(dir, &mut file.token)?, domain_secret(dir, &mut file.domain)?),
         };
+        check_token(&file.token)?;
+        set_token(&mut member.token, dir, &file.token);
+        let timings = &mut member.timings;
+        timings.heartbeat = duration_or(file.timings.heartbeat_ms, timings.heartbeat);
+        timings.election_min = duration_or(file.timings.election_min_ms, timings.election_min);
+        timings.election_max = duration_or(file.timings.election_max_ms, timings.election_max);
+        member.check().map_err(|invalid| explain_setting(invalid, &member))?;
         Ok(Self {
-            token: token_section(dir, file.token, pin)?,
-            formation: FormationSection::check(dir, file.formation, &advertise)?,
-            name: member.name.0,
-            data,
-            listen: member.listen,
-            advertise,
-            metrics: member.metrics,
-            kmip,
-            socket,
-            socket_users: member.socket_users,
-            client_folder: member.client_folder.map(|folder| dir.join(folder.0)),
-            monitored_interfaces: member.monitored_interfaces.0,
+            path: path.to_path_buf(),
+            formation: formation_section(dir, file.formation, &member.advertise)?,
+            member,
+            token_pin,
+            token_label: file.token.label.map(String::from),
+            token_environment: file.token.environment,
             domain: file.domain.name.0,
             domain_secret,
+            metrics,
+            client_folder: client_folder.map(|folder| dir.join(folder.0)),
             log: log_section(file.log)?,
-            timings: timings(&file.timings)?,
-            path: path.to_path_buf(),
         })
     }
 }
 
-/// Linux limits a socket's path to 108 bytes including the terminating zero.
-const SOCKET_PATH_MAX_BYTES: usize = 107;
 /// openraft logs every step of an election at info, and every missed heartbeat of a lost member at warn.
 const DEFAULT_FILTER: &str = "info,openraft=error";
 /// CK_TOKEN_INFO.label
 const TOKEN_LABEL_MAX_BYTES: usize = 32;
 /// `token.module` for the token that needs no library.
 const EMBEDDED: &str = "embedded";
+
+fn member_section(dir: &Path, file: MemberFile) -> Checked<MemberConfig<()>> {
+    let kmip = kmip_port(dir, &file)?;
+    let advertise = advertise_address(file.advertise.map(String::from), file.listen)?;
+    let defaults = MemberConfig::new(dir.join(file.data.0), advertise);
+    Ok(MemberConfig {
+        name: file.name.0,
+        listen: file.listen,
+        socket: file.socket.map_or(defaults.socket, |socket| dir.join(socket.0)),
+        socket_users: file.socket_users,
+        kmip,
+        monitored_interfaces: file.monitored_interfaces.0,
+        ..defaults
+    })
+}
 
 fn kmip_port(dir: &Path, member: &MemberFile) -> Checked<Option<KmipConfig>> {
     let Some(listen) = member.kmip else { return Ok(None) };
@@ -236,77 +204,65 @@ fn kmip_port(dir: &Path, member: &MemberFile) -> Checked<Option<KmipConfig>> {
         return Err(config_error("member.kmip_key", why, "set both or none"));
     }
     let files = member.kmip_certificate.as_ref().zip(member.kmip_key.as_ref());
-    let own = Vec::from_iter(
-        member.advertise.clone().map(String::from).into_iter().chain([member.listen.to_string()]),
-    );
     Ok(Some(KmipConfig {
         listen,
         certificate: files.map(|(chain, key)| (dir.join(&chain.0), dir.join(&key.0))),
-        names: host_names(&member.kmip_names.0, listen.ip(), own.iter()),
+        names: member.kmip_names.0.clone(),
         tls12: member.kmip_tls12,
     }))
 }
 
-fn token_section(dir: &Path, token: TokenFile, pin: Option<SecretSource>) -> Checked<TokenSection> {
-    if token.label.is_some() && token.serial.is_some() {
-        return Err(config_error(
-            "token.serial",
-            "cannot be combined with token.label",
-            "use only one of them",
-        ));
-    }
+fn check_token(token: &TokenFile) -> Checked<()> {
     if let Some(label) = &token.label {
         check_text("token.label", &label.0, TOKEN_LABEL_MAX_BYTES)?;
     }
-    // The name is not repeated, because it may be NAME=secret.
-    if token.environment.keys().any(|name| name.is_empty() || name.contains(['=', '\0'])) {
-        return Err(config_error(
-            "token.environment",
-            "has a variable with an invalid name",
-            "write NAME = \"value\"",
-        ));
-    }
-    let keys = token.on_demand_keys.map_or(limits::ON_DEMAND_KEYS_DEFAULT, |keys| keys.0);
-    Ok(TokenSection {
-        settings: token_settings(&token)?,
-        slot: token.slot,
-        residency: token.residency.map(|name| match name {
-            ResidencyName::Token => Residency::Token,
-            ResidencyName::Session => Residency::Session,
-            ResidencyName::OnDemand => Residency::OnDemand { keys },
-        }),
-        fips: token.fips.filter(|mode| *mode != Fips::Auto).map(|mode| mode == Fips::On),
-        module: (token.module.0 != EMBEDDED).then(|| dir.join(token.module.0)),
-        label: token.label.map(String::from),
-        serial: token.serial.map(String::from),
-        pin,
-        environment: token.environment,
-    })
+    let (key, why, remedy) = if token.label.is_some() && token.serial.is_some() {
+        ("token.serial", "cannot be combined with token.label", "use only one of them")
+    } else if token.environment.keys().any(|name| name.is_empty() || name.contains(['=', '\0'])) {
+        // The name is not repeated, because it may be NAME=secret.
+        ("token.environment", "has a variable with an invalid name", "write NAME = \"value\"")
+    } else if token.slot.is_some() && (token.label.is_some() || token.serial.is_some()) {
+        ("token.slot", "cannot be combined with token.label or token.serial", "use only one of them")
+    } else if token.module.0 == EMBEDDED && (token.slot.is_some() || token.initialize_args.is_some()) {
+        let key = if token.slot.is_some() { "token.slot" } else { "token.initialize_args" };
+        (key, "does not apply to the embedded token", "remove it")
+    } else {
+        return Ok(());
+    };
+    Err(config_error(key, why, remedy))
 }
 
-fn token_settings(token: &TokenFile) -> Checked<TokenSettings> {
-    if token.slot.is_some() && (token.label.is_some() || token.serial.is_some()) {
-        let why = "cannot be combined with token.label or token.serial";
-        return Err(config_error("token.slot", why, "use only one of them"));
+fn set_token(token: &mut TokenConfig, dir: &Path, file: &TokenFile) {
+    let is_library = file.module.0 != EMBEDDED;
+    if is_library {
+        token.source = ModuleSource::Library { path: dir.join(&file.module.0) };
     }
-    if token.module.0 == EMBEDDED && (token.slot.is_some() || token.initialize_args.is_some()) {
-        let key = if token.slot.is_some() { "token.slot" } else { "token.initialize_args" };
-        return Err(config_error(key, "does not apply to the embedded token", "remove it"));
-    }
-    let (mut settings, dialect) = (TokenSettings::default(), &token.dialect);
-    settings.initialize_args = token.initialize_args.clone().map(String::from);
-    settings.sessions = token.sessions.map_or(settings.sessions, |sessions| sessions.0.into());
-    settings.session_copies = token.session_copies.unwrap_or(settings.session_copies);
-    settings.concurrent_writes = token.concurrent_writes.unwrap_or(settings.concurrent_writes);
+    token.slot = match (&file.label, &file.serial) {
+        (_, Some(serial)) => SlotChoice::Serial(serial.0.clone()),
+        (Some(label), None) if is_library => SlotChoice::Label(label.0.clone()),
+        _ => file.slot.map_or(SlotChoice::Only, SlotChoice::Number),
+    };
+    let keys = file.on_demand_keys.map_or(limits::ON_DEMAND_KEYS_DEFAULT, |keys| keys.0);
+    token.residency = file.residency.map(|name| match name {
+        ResidencyName::Token => Residency::Token,
+        ResidencyName::Session => Residency::Session,
+        ResidencyName::OnDemand => Residency::OnDemand { keys },
+    });
+    token.fips = file.fips.filter(|mode| *mode != Fips::Auto).map(|mode| mode == Fips::On);
+    let (settings, dialect) = (&mut token.settings, &file.dialect);
+    settings.initialize_args = file.initialize_args.clone().map(String::from);
+    settings.sessions = file.sessions.map_or(settings.sessions, |sessions| sessions.0.into());
+    settings.session_copies = file.session_copies.unwrap_or(settings.session_copies);
+    settings.concurrent_writes = file.concurrent_writes.unwrap_or(settings.concurrent_writes);
     for (duration, millis) in [
-        (&mut settings.timeouts.use_key, token.use_timeout_ms),
-        (&mut settings.timeouts.write, token.write_timeout_ms),
-        (&mut settings.timeouts.generate, token.generate_timeout_ms),
-        (&mut settings.timeouts.open, token.open_timeout_ms),
+        (&mut settings.timeouts.use_key, file.use_timeout_ms),
+        (&mut settings.timeouts.write, file.write_timeout_ms),
+        (&mut settings.timeouts.generate, file.generate_timeout_ms),
+        (&mut settings.timeouts.open, file.open_timeout_ms),
     ] {
         *duration = duration_or(millis, *duration);
     }
-    settings.health_interval = duration_or(token.health_interval_ms, settings.health_interval);
+    settings.health_interval = duration_or(file.health_interval_ms, settings.health_interval);
     settings.dialect.wrap_mechanism = dialect.wrap_mechanism;
     settings.dialect.oaep_hash = dialect.oaep_hash.map(|name| match name {
         HashName::Sha1 => OaepHash::Sha1,
@@ -314,10 +270,64 @@ fn token_settings(token: &TokenFile) -> Checked<TokenSettings> {
     });
     settings.dialect.always.clone_from(&dialect.always.0);
     settings.dialect.never.clone_from(&dialect.never.0);
-    settings.check().map_err(|(name, valid)| {
-        config_error(&format!("token.{name}"), "is not valid", format!("use {valid}"))
+}
+
+/// What the engine refuses, under the name of its key.
+fn explain_setting(invalid: InvalidSetting, member: &MemberConfig<()>) -> KeyError {
+    let at_least = |least: u128| format!("set it to {least} or more");
+    match invalid {
+        InvalidSetting::Advertise => not_an_address(),
+        InvalidSetting::Socket(_) => {
+            let why = format!(
+                "results in {}, but the path of a socket can have at most {SOCKET_PATH_MAX_BYTES} bytes",
+                member.socket.display()
+            );
+            config_error("member.socket", why, "choose a shorter path, for example below /run")
+        }
+        InvalidSetting::KmipName(_) => {
+            config_error("member.kmip_names", "is not valid", "use host names or IP addresses, without ports")
+        }
+        InvalidSetting::Token(name, valid) => {
+            config_error(&format!("token.{name}"), "is not valid", format!("use {valid}"))
+        }
+        InvalidSetting::Timings(TimingsError::ElectionMinTooShort) => config_error(
+            "timings.election_min_ms",
+            "is less than twice the heartbeat",
+            at_least((member.timings.heartbeat * 2).as_millis()),
+        ),
+        InvalidSetting::Timings(TimingsError::ElectionMaxTooShort) => config_error(
+            "timings.election_max_ms",
+            "is not greater than election_min_ms",
+            at_least(member.timings.election_min.as_millis() + 1),
+        ),
+    }
+}
+
+/// None if the section has no key.
+fn formation_section(
+    dir: &Path,
+    file: FormationFile,
+    advertise: &str,
+) -> Checked<Option<Formation<SecretSource>>> {
+    if file == FormationFile::default() {
+        return Ok(None);
+    }
+    let peers = check_peers(&file.peers, advertise).map_err(|why| {
+        config_error("formation.peers", why, "list the member.advertise of every member, also of this one")
     })?;
-    Ok(settings)
+    let secret =
+        secret_source(dir, "formation.secret", file.secret_file, file.secret_env, file.secret_credential)?;
+    let operators = file.operators.iter().map(|name| {
+        name.parse().map_err(|why| config_error("formation.operators", format!("has '{name}'"), why))
+    });
+    Ok(Some(Formation {
+        peers,
+        secret,
+        rejoin: file.rejoin,
+        only_join: file.only_join,
+        creation_request: None,
+        operators: operators.collect::<Checked<Vec<Name>>>()?,
+    }))
 }
 
 fn check_text(key: &str, text: &str, max: usize) -> Checked<()> {
@@ -340,13 +350,7 @@ fn advertise_address(configured: Option<String>, listen: SocketAddr) -> Checked<
         }
         return Ok(listen.to_string());
     };
-    let Some(parts) = HostPort::parse_advertised(&address) else {
-        return Err(config_error(
-            "member.advertise",
-            "is not an address of the form host:port",
-            "write it like 192.0.2.7:7400",
-        ));
-    };
+    let parts = HostPort::parse_advertised(&address).ok_or_else(not_an_address)?;
     let problem = if parts.ip().is_some_and(|ip| ip.is_unspecified()) {
         "which other members cannot connect to"
     } else if is_reserved_for_examples(parts.host) {
@@ -356,6 +360,14 @@ fn advertise_address(configured: Option<String>, listen: SocketAddr) -> Checked<
     };
     let remedy = "use the host name or address that the other members use for this machine";
     Err(config_error("member.advertise", format!("is '{address}', {problem}"), remedy))
+}
+
+fn not_an_address() -> KeyError {
+    config_error(
+        "member.advertise",
+        "is not an address of the form host:port",
+        "write it like 192.0.2.7:7400",
+    )
 }
 
 /// Domain names that never refer to a machine (RFC 2606, RFC 6761): a file that contains one was not edited
@@ -509,28 +521,4 @@ fn log_section(file: LogFile) -> Checked<LogSection> {
 /// True for a level, and for a module or span with a level.
 fn has_level(directive: &str) -> bool {
     directive.is_empty() || directive.contains('=') || directive.parse::<LevelFilter>().is_ok()
-}
-
-fn timings(file: &TimingsFile) -> Checked<Timings> {
-    let timings = Timings {
-        heartbeat: duration_or(file.heartbeat_ms, limits::RAFT_HEARTBEAT),
-        election_min: duration_or(file.election_min_ms, limits::ELECTION_MIN),
-        election_max: duration_or(file.election_max_ms, limits::ELECTION_MAX),
-    };
-    check_timings(timings).map_err(|error| {
-        let (key, why, least) = match error {
-            TimingsError::ElectionMinTooShort => (
-                "timings.election_min_ms",
-                "is less than twice the heartbeat",
-                (timings.heartbeat * 2).as_millis(),
-            ),
-            TimingsError::ElectionMaxTooShort => (
-                "timings.election_max_ms",
-                "is not greater than election_min_ms",
-                timings.election_min.as_millis() + 1,
-            ),
-        };
-        config_error(key, why, format!("set it to {least} or more"))
-    })?;
-    Ok(timings)
 }

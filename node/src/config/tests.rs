@@ -1,5 +1,6 @@
 use super::schema::{Key, all_keys};
 use super::*;
+use keyraft_token::TokenSettings;
 use std::time::Duration;
 
 const MINIMAL: &str = r#"
@@ -47,12 +48,12 @@ fn with_key(key: &Key, value: Option<&str>) -> String {
 #[test]
 fn minimal_configuration_is_valid() {
     let config = parse(MINIMAL).expect("is good");
-    assert_eq!(config.data, Path::new("/etc/keyraft/data"));
-    assert_eq!(config.socket, Path::new("/etc/keyraft/data/keyraft.sock"));
-    assert_eq!(config.advertise, "127.0.0.1:7400");
-    assert_eq!(config.token.module, None);
-    assert_eq!(config.token.pin, Some(SecretSource::File("/etc/keyraft/pin".into())));
-    assert_eq!(config.timings.heartbeat, limits::RAFT_HEARTBEAT);
+    assert_eq!(config.member.dir, Path::new("/etc/keyraft/data"));
+    assert_eq!(config.member.socket, Path::new("/etc/keyraft/data/keyraft.sock"));
+    assert_eq!(config.member.advertise, "127.0.0.1:7400");
+    assert_eq!(config.member.module(), None);
+    assert_eq!(config.token_pin, Some(SecretSource::File("/etc/keyraft/pin".into())));
+    assert_eq!(config.member.timings.heartbeat, limits::RAFT_HEARTBEAT);
 }
 
 #[test]
@@ -69,7 +70,7 @@ fn pin_key_is_the_only_source_of_both_secrets() {
         ("credential:p", SecretSource::Credential("p".into())),
     ] {
         let config = parse(&text(source)).expect(source);
-        assert_eq!(config.token.pin.as_ref(), Some(&config.domain_secret));
+        assert_eq!(config.token_pin.as_ref(), Some(&config.domain_secret));
         let SecretSource::Sealed { device_pin, .. } = config.domain_secret else { panic!("is not sealed") };
         assert_eq!(device_pin, Some(Box::new(expected)));
     }
@@ -89,7 +90,7 @@ fn example_configuration_is_valid() {
     let error = parse(&example()).expect_err("is not finished");
     assert!(error.message.contains("'member.advertise'") && error.message.contains("placeholder"), "{error}");
     let config = parse(&example().replace("a.example.net", "a.internal")).expect("the example is good");
-    assert_eq!(config.name, "a");
+    assert_eq!(config.member.name, "a");
     assert!(all_keys().len() > 50);
     for key in all_keys() {
         let name = key.name();
@@ -151,7 +152,7 @@ fn missing_required_key_is_reported() {
 fn protected_login_needs_no_pin_source() {
     let library = MINIMAL.replace("\"embedded\"", "\"/x.so\"");
     let protected = library.replace("pin_file = \"pin\"", "login = \"protected\"");
-    assert_eq!(parse(&protected).expect("is good").token.pin, None);
+    assert_eq!(parse(&protected).expect("is good").token_pin, None);
     let both = library.replace("pin_file", "login = \"protected\"\npin_file");
     assert!(parse(&both).expect_err("is refused").message.contains("'token.login'"));
     let embedded = MINIMAL.replace("pin_file = \"pin\"", "login = \"protected\"");
@@ -217,7 +218,7 @@ fn invalid_values_are_reported_with_their_key() {
 fn unusual_but_valid_values_are_accepted() {
     for address in ["myexample.com:7400", "example.internal:7400", "[::1]:7400", "10.0.0.1:7400"] {
         let text = with("member", "advertise", Some(&format!("\"{address}\"")));
-        assert_eq!(parse(&text).expect(address).advertise, address);
+        assert_eq!(parse(&text).expect(address).member.advertise, address);
     }
     for filter in ["off", "WARN", "info,openraft=error", "keyraft_engine=debug, warn"] {
         let text = with("log", "filter", Some(&format!("\"{filter}\"")));
@@ -258,7 +259,7 @@ fn missing_configuration_file_is_reported_with_advice() {
 #[test]
 fn token_settings_are_read_and_initialize_args_are_never_shown() {
     let token = |lines: &str| parse(&MINIMAL.replace("\"embedded\"", &format!("'/x.so'\n{lines}")));
-    assert_eq!(token("").expect("is good").token.settings, TokenSettings::default());
+    assert_eq!(token("").expect("is good").member.token.settings, TokenSettings::default());
     let lines = "slot = 0x10\ninitialize_args = 'hunter2'\nsessions = 6\nsession_copies = false\n\
         use_timeout_ms = 1000\nwrite_timeout_ms = 2000\ngenerate_timeout_ms = 3000\nopen_timeout_ms = 4000\n\
         health_interval_ms = 5000\nconcurrent_writes = true\n\
@@ -274,7 +275,10 @@ fn token_settings_are_read_and_initialize_args_are_never_shown() {
     (expected.initialize_args, expected.sessions, expected.session_copies) =
         (Some("hunter2".into()), 6, false);
     expected.concurrent_writes = true;
-    assert_eq!((config.token.slot, &config.token.settings), (Some(16), &expected));
+    assert_eq!(
+        (&config.member.token.slot, &config.member.token.settings),
+        (&SlotChoice::Number(16), &expected)
+    );
     assert!(!format!("{config:?}").contains("hunter2"));
     for args in ["hunter2\\u0000".to_string(), "hunter2".repeat(600)] {
         let problem = token(&format!("initialize_args = \"{args}\"")).expect_err("is refused").to_string();

@@ -43,7 +43,7 @@ impl Member {
     fn open(name: &str, dir: PathBuf) -> Result<Self> {
         // Loading the configuration detects invalid values, such as a socket's path that is too long.
         let config = crate::config::Config::load(&dir.join("keyraft.toml"))?;
-        Ok(Self { name: name.into(), socket: SocketClient::new(config.socket), dir, child: None })
+        Ok(Self { name: name.into(), socket: SocketClient::new(config.member.socket), dir, child: None })
     }
 
     /// Requests to it, each of which is one step.

@@ -62,11 +62,11 @@ pub fn replace_token(config: &Config, so_pin: &str) -> Result<()> {
 /// Creates the token ahead of `init` or `join` with `--create-token`, which continue with it. Reads the security
 /// officer's PIN from standard input.
 pub fn create_first_token(config: &Config) -> Result<()> {
-    data_dir::check_vacant(&config.data).map_err(data_dir_error)?;
+    data_dir::check_vacant(&config.member.dir).map_err(data_dir_error)?;
     // A recorded attempt allows `init` to delete the store.
-    let earlier = setup_attempt::load(&config.data).map_err(data_dir_error)?;
-    if Storage::exists(&config.data) && earlier.is_none_or(|attempt| attempt.recovered_member) {
-        return Err(new_member::setup_error(SetupError::IdentityMissing(config.data.clone())));
+    let earlier = setup_attempt::load(&config.member.dir).map_err(data_dir_error)?;
+    if Storage::exists(&config.member.dir) && earlier.is_none_or(|attempt| attempt.recovered_member) {
+        return Err(new_member::setup_error(SetupError::IdentityMissing(config.member.dir.clone())));
     }
     let input = bounded_read::all(std::io::stdin(), limits::TEXT_MAX_BYTES);
     let so_pin = input.map_err(|e| CommandError::io("reading the PIN", &e))?;
@@ -75,12 +75,13 @@ pub fn create_first_token(config: &Config) -> Result<()> {
 
 fn create_token(config: &Config, so_pin: &str, recovered_member: bool) -> Result<()> {
     let pin = new_token_pin(config.read_token_pin()?)?;
-    let earlier = setup_attempt::load(&config.data)
+    let earlier = setup_attempt::load(&config.member.dir)
         .map_err(data_dir_error)?
         .filter(|attempt| attempt.recovered_member == recovered_member);
     let attempt = earlier.unwrap_or(SetupAttempt { recovered_member, ..SetupAttempt::default() });
     let token = config.token_config(Some(pin));
-    let created = ensure::create_token(&config.data, &token, attempt, &new_member::new_token(config, so_pin));
+    let created =
+        ensure::create_token(&config.member.dir, &token, attempt, &new_member::new_token(config, so_pin));
     created.map_err(new_member::setup_error)
 }
 
@@ -207,7 +208,7 @@ pub fn wait_for_address(reason: &str) -> CommandError {
 /// Checks the disk, the store and the token of a member that is not running.
 pub async fn check_stopped(config: &Config) -> Result<Findings> {
     let member = config.member_config()?;
-    let Ok(identity) = data_dir::load(&config.data) else {
+    let Ok(identity) = data_dir::load(&config.member.dir) else {
         return Ok(member::check(&member).await);
     };
     let mut certificates = member::StoredCertificates::default();
@@ -233,7 +234,7 @@ pub async fn check_stopped(config: &Config) -> Result<Findings> {
     // If the store is in use, the member is running and uses its own ports.
     if open_store.is_some() {
         let metrics = config.metrics.map(|address| check_address_free(config, "member.metrics", address));
-        let ports = [Some(check_address_free(config, "member.listen", config.listen)), metrics];
+        let ports = [Some(check_address_free(config, "member.listen", config.member.listen)), metrics];
         let conflicts = ports.into_iter().flatten().filter_map(Result::err);
         findings
             .errors
@@ -281,7 +282,7 @@ impl RunningMember {
             _ if error.is_token_unavailable() => wait_for_token(&error.to_string()),
             _ if error.is_address_missing() => wait_for_address(&error.to_string()),
             StartError::Consensus(ConsensusError::Gap { .. }) => {
-                CommandError { help: group_size::damage_advice(&config.data), ..start_error(error) }
+                CommandError { help: group_size::damage_advice(&config.member.dir), ..start_error(error) }
             }
             _ => start_error(error),
         })
@@ -311,7 +312,7 @@ impl RunningMember {
 /// Opens the store of an existing member, which locks its data directory and its token for other processes.
 /// Waits up to [`limits::DATA_DIR_LOCK_WAIT`] for a process that is ending.
 pub async fn open_member_storage(config: &Config) -> Result<Storage> {
-    let identity = data_dir::load(&config.data).map_err(data_dir_error)?;
+    let identity = data_dir::load(&config.member.dir).map_err(data_dir_error)?;
     open_storage_when_unlocked(config).await.map_err(|error| member_storage_error(config, &identity, error))
 }
 
@@ -319,7 +320,7 @@ pub async fn open_member_storage(config: &Config) -> Result<Storage> {
 /// supervisor or systemd would only restart it again and again. If it was running before (`again`), it also
 /// waits as long as another process uses the directory, such as `keyraft check` with a slow token.
 pub async fn open_storage_to_serve(config: &Config, again: bool) -> Result<Storage> {
-    let identity = data_dir::load(&config.data).map_err(data_dir_error)?;
+    let identity = data_dir::load(&config.member.dir).map_err(data_dir_error)?;
     let mut was_logged = false;
     loop {
         match open_storage_when_unlocked(config).await {
@@ -349,7 +350,7 @@ pub async fn open_storage_to_serve(config: &Config, again: bool) -> Result<Stora
 async fn open_storage_when_unlocked(config: &Config) -> Result<Storage, StorageError> {
     let deadline = Clock.now() + limits::DATA_DIR_LOCK_WAIT;
     loop {
-        match Storage::open(&config.data) {
+        match Storage::open(&config.member.dir) {
             Err(StorageError::InUse { .. }) if Clock.now() < deadline => {
                 tokio::time::sleep(limits::RECONNECT_MIN).await
             }
@@ -364,7 +365,7 @@ fn member_storage_error(config: &Config, identity: &data_dir::Identity, error: S
         return storage_error(error);
     }
     let member = identity.member;
-    let help = match group_size::load(&config.data) {
+    let help = match group_size::load(&config.member.dir) {
         Some(1) => "run 'keyraft backup restore FILE --recovery-key KEY'".into(),
         Some(2) => "run 'keyraft force-quorum' on the other member".into(),
         // The group's first member has no record of later ones.

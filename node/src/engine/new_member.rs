@@ -23,10 +23,10 @@ impl NewMember {
     /// nothing.
     pub fn read(config: &Config, so_pin: Option<&str>, inputs: &mut Inputs) -> Option<Self> {
         let member = config.read_member(inputs);
-        if so_pin.is_some() && config.token.pin.is_none() {
+        if so_pin.is_some() && config.token_pin.is_none() {
             inputs.take(new_token_pin(None));
         }
-        inputs.take(check_address_free(config, "member.listen", config.listen));
+        inputs.take(check_address_free(config, "member.listen", config.member.listen));
         Some(Self { member: member?, new_token: so_pin.map(|pin| new_token(config, pin)) })
     }
 
@@ -80,13 +80,13 @@ pub(super) fn setup_error(error: SetupError) -> CommandError {
 
 /// The token that a command has to create.
 pub(super) fn new_token(config: &Config, so_pin: &str) -> NewToken {
-    NewToken { label: config.token_label(), so_pin: Pin::new(so_pin.to_string()) }
+    NewToken { label: config.new_token_label(), so_pin: Pin::new(so_pin.to_string()) }
 }
 
 /// The member that an interrupted run of this command has already created. An error if the data directory
 /// contains another member, None if it contains none.
 pub fn already_created(config: &Config, joins: bool) -> Result<Option<CreatedMember>> {
-    if !ensure::was_interrupted(&config.data, joins).map_err(setup_error)? {
+    if !ensure::was_interrupted(&config.member.dir, joins).map_err(setup_error)? {
         return Ok(None);
     }
     existing_member(config).map(Some)
@@ -94,18 +94,18 @@ pub fn already_created(config: &Config, joins: bool) -> Result<Option<CreatedMem
 
 /// An error if the interrupted run has joined another group than that of this invitation.
 pub fn confirm_join(config: &Config, invitation: &Invitation) -> Result<()> {
-    keyraft_engine::member::confirm_join(&config.data, invitation.group).map_err(start_error)
+    keyraft_engine::member::confirm_join(&config.member.dir, invitation.group).map_err(start_error)
 }
 
 /// True if the member was removed, and its configuration lets it join again.
 pub async fn must_rejoin(config: &Config) -> Result<bool> {
     let Some(peers) = config.read_formation()? else { return Ok(false) };
-    ensure::must_rejoin(&config.data, &peers).await.map_err(setup_error)
+    ensure::must_rejoin(&config.member.dir, &peers).await.map_err(setup_error)
 }
 
 /// The member in the data directory.
 pub fn existing_member(config: &Config) -> Result<CreatedMember> {
-    let identity = data_dir::load(&config.data).map_err(data_dir_error)?;
+    let identity = data_dir::load(&config.member.dir).map_err(data_dir_error)?;
     Ok(CreatedMember {
         group: identity.group,
         member: identity.member,
@@ -117,7 +117,7 @@ pub fn existing_member(config: &Config) -> Result<CreatedMember> {
 
 /// Called after the command has printed its result: repeating it would create another member.
 pub fn clear_attempt(config: &Config) -> Result<()> {
-    setup_attempt::remove(&config.data).map_err(data_dir_error)
+    setup_attempt::remove(&config.member.dir).map_err(data_dir_error)
 }
 
 /// Checks the port that `serve` will use, to report a conflict early. `serve` may have the permission for a

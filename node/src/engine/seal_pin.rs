@@ -36,7 +36,7 @@ pub struct SealPin {
 
 /// Creates a token with a sealed PIN, seals that of an existing one, or replaces the sealed secret of the domain.
 pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput> {
-    let Some(SecretSource::Sealed { key, device_pin }) = &config.token.pin else {
+    let Some(SecretSource::Sealed { key, device_pin }) = &config.token_pin else {
         let what = format!("{} has no token.pin_key", config.path.display());
         let remedy =
             "set it to the PKCS#11 URI of an RSA key, in place of token.pin_file and domain.secret_file";
@@ -50,11 +50,11 @@ pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput> {
         options.so_pin_file.as_deref().map(|path| read(path, SecretPurpose::NewTokenSoPin)).transpose()?;
     let device_pin = read_device_pin(device_pin.as_deref())?;
 
-    data_dir::prepare(&config.data).map_err(data_dir_error)?;
-    let is_member = data_dir::check_vacant(&config.data).is_err();
+    data_dir::prepare(&config.member.dir).map_err(data_dir_error)?;
+    let is_member = data_dir::check_vacant(&config.member.dir).is_err();
     // The store's lock keeps the member from using the token.
     let _store = if is_member { Some(open_member_storage(config).await?) } else { None };
-    let dir = config.data.join("token");
+    let dir = config.member.dir.join("token");
     let io_error = |e| CommandError::io(format_args!("writing the token in {}", dir.display()), &e);
     let exists = dir.join(DATABASE).try_exists().map_err(io_error)?;
     let (pin, database) = match (exists, &so_pin) {
@@ -156,7 +156,7 @@ fn prepare_database(
             .map_err(io_error)?;
         keyraft_token::replace_pins(&copy, so_pin, &random_pin()?, pin).map_err(token_error)?;
     } else {
-        keyraft_token::initialize(&source, &config.token_label(), &random_pin()?, pin)
+        keyraft_token::initialize(&source, &config.new_token_label(), &random_pin()?, pin)
             .map_err(token_error)?;
     }
     bounded_read::file(copy.join(DATABASE), STORED_FILE_MAX_BYTES).map_err(io_error)

@@ -54,7 +54,7 @@ pub fn lock_memory() -> std::io::Result<()> {
 
 /// An error if root uses the data directory of another user's member, which could not read new files of root.
 pub fn check_data_owner(config: &Config) -> Result<()> {
-    let data = &config.data;
+    let data = &config.member.dir;
     let (user, owner) = (rustix::process::geteuid().as_raw(), data_dir::owner_uid(data));
     let Some(owner) = owner.filter(|owner| user == 0 && *owner != 0) else { return Ok(()) };
     let mut arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -125,9 +125,10 @@ pub fn kill_after(limit: std::time::Duration) {
 
 /// The environment variables that have to be set or removed before the token's library is loaded.
 fn required_environment(config: &Config) -> BTreeMap<String, Option<String>> {
-    let mut variables = if config.token.module.is_none() { embedded_environment() } else { BTreeMap::new() };
+    let mut variables =
+        if config.member.module().is_none() { embedded_environment() } else { BTreeMap::new() };
     variables
-        .extend(config.token.environment.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
+        .extend(config.token_environment.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
     variables
 }
 

@@ -53,7 +53,7 @@ pub(crate) async fn committed_topology(client: Requests<'_>) -> Result<Topology>
 /// Updates the configured folder, if there is one, until the future is dropped. A problem is logged once.
 pub(crate) async fn keep_updated(config: &Config) -> Infallible {
     let Some(folder) = &config.client_folder else { return std::future::pending().await };
-    let client = SocketClient::for_person(config.socket.clone());
+    let client = SocketClient::for_person(config.member.socket.clone());
     let mut is_logged = false;
     loop {
         let result = update(folder, Requests::new(&client, limits::OVERALL)).await;

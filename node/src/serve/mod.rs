@@ -84,8 +84,8 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
         monitors.spawn(port.serve(running.monitor()));
     }
     process::notify_systemd("READY=1\nSTATUS=serving");
-    tracing::info!(code = Event::MemberReady.code(), member = %running.member(), socket = %config.socket.display(), "ready");
-    let open_timeout = config.token.settings.timeouts.open;
+    tracing::info!(code = Event::MemberReady.code(), member = %running.member(), socket = %config.member.socket.display(), "ready");
+    let open_timeout = config.member.token.settings.timeouts.open;
     let probe: &TokenProbe = &move || Box::pin(supervisor::try_token_in_new_process(open_timeout));
     let error = tokio::select! {
         signal = process::stop_signal() => {
@@ -93,7 +93,7 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
             None
         }
         error = running.failed(probe) => Some(error),
-        () = keyraft::operations::ensure::removed_before_start(&config.data, formation.as_ref()) => {
+        () = keyraft::operations::ensure::removed_before_start(&config.member.dir, formation.as_ref()) => {
             let what = format!("{} was removed from its group", running.member());
             return Err(CommandError::refused(what, "run 'keyraft setup', which lets it join again"));
         }
@@ -140,7 +140,7 @@ fn retry_if_full(problem: CommandError, disk_full: &AtomicBool) -> CommandError 
 
 /// Opens the token with a timeout, because its library may hang in C_Initialize.
 async fn with_open_timeout<T>(config: &Config, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let limit = config.token.settings.timeouts.open;
+    let limit = config.member.token.settings.timeouts.open;
     tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
         let what = format!("its library did not open it within {} s", limit.as_secs());
         Err(engine::wait_for_token(&what))

@@ -41,7 +41,7 @@ pub(super) fn make(global: &Global) -> Result<CommandOutput> {
         std::thread::sleep(limits::RECONNECT_MIN);
     }
     let config = Config::load(&file)?;
-    if has_member(&config.data)? {
+    if has_member(&config.member.dir)? {
         return Err(CommandError::refused("this machine has a group already", "see 'keyraft status'"));
     }
     if config.formation.as_ref().is_some_and(|formation| formation.only_join) {
@@ -51,7 +51,7 @@ pub(super) fn make(global: &Global) -> Result<CommandOutput> {
         ));
     }
     match config.formation.as_ref().and_then(|formation| formation.peers.first()) {
-        Some(first) if *first == config.advertise => replace_file(&path(&file), "", Access::PUBLIC)?,
+        Some(first) if *first == config.member.advertise => replace_file(&path(&file), "", Access::PUBLIC)?,
         Some(first) => {
             return Err(CommandError::refused(
                 "only the first peer creates a group",

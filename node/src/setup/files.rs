@@ -126,7 +126,7 @@ impl Installation {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(file_error("reading", &self.path(MODE), &error)),
         };
-        if self.config.exists() && has_member(&Config::load(&self.config)?.data)? {
+        if self.config.exists() && has_member(&Config::load(&self.config)?.member.dir)? {
             return Ok(mode.map_or(Progress::Finished, Progress::Created));
         }
         if has_member(&self.data)? {
@@ -257,8 +257,9 @@ impl Installation {
     }
 
     pub fn write_config(&self, text: &str) -> Result<()> {
-        let token = Config::parse(&self.config, text)?.token;
-        let may_hold_secret = token.settings.initialize_args.is_some() || !token.environment.is_empty();
+        let config = Config::parse(&self.config, text)?;
+        let may_hold_secret =
+            config.member.token.settings.initialize_args.is_some() || !config.token_environment.is_empty();
         let access = match (may_hold_secret, self.for_member().group) {
             (false, _) => Access::PUBLIC,
             (true, None) => Access::PRIVATE,

@@ -25,7 +25,7 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The group as the running member knows it.
 pub(super) async fn describe(config: &Config) -> Result<(GroupStatus, Option<LockStatus>)> {
-    let client = SocketClient::for_person(config.socket.clone());
+    let client = SocketClient::for_person(config.member.socket.clone());
     let client = Requests::new(&client, limits::ATTEMPT);
     let status = client.status().await?;
     if status.is_from_removed_member && !config.rejoins() {
@@ -34,7 +34,7 @@ pub(super) async fn describe(config: &Config) -> Result<(GroupStatus, Option<Loc
             format!(
                 "stop it, and move {} and {} away. Then set up a new member",
                 directory_of(&config.path).display(),
-                config.data.display()
+                config.member.dir.display()
             ),
         ));
     }
@@ -79,7 +79,7 @@ pub(super) struct Steps<'a> {
 impl Steps<'_> {
     /// Waits until the member is in sync, and gives the applications of this machine a certificate and a configuration.
     pub async fn run(&self, member: &mut StartedMember) -> Result<(GroupStatus, Option<LockStatus>)> {
-        let client = SocketClient::for_person(self.config.socket.clone());
+        let client = SocketClient::for_person(self.config.member.socket.clone());
         let client = Requests::new(&client, self.limit);
         let (status, lock) = self.wait(member, async || describe(self.config).await).await?;
         if self.mode != Some(Mode::Rejoin) {
@@ -136,7 +136,7 @@ impl Steps<'_> {
         // The applications of a machine that joins again keep their client, with its grants.
         if let Some(kept) = listed.iter().find(|row| Some(row.tls) == installed && row.name != name) {
             // Any other client may be shared with other machines.
-            let is_from_setup = owner(&kept.name, &self.config.name).is_some();
+            let is_from_setup = owner(&kept.name, &self.config.member.name).is_some();
             return if is_from_setup { record_machine(client, &kept.name, me).await } else { Ok(()) };
         }
         if !staged.join(keyraft_client::operator_folder::KEY).exists() {
@@ -145,7 +145,7 @@ impl Steps<'_> {
         }
         record_machine(client, &name, me).await?;
         if self.config.rejoins() && self.mode.is_some_and(Mode::has_peers) {
-            client.remove_unrecorded_clients(&client.status().await?, &self.config.name).await?;
+            client.remove_unrecorded_clients(&client.status().await?, &self.config.member.name).await?;
         }
         let topology = client_folder::committed_topology(client).await?;
         installation.install_client(&topology, &client.kmip_authorities().await?)
@@ -161,7 +161,7 @@ impl Steps<'_> {
         };
         let taken = BTreeSet::from_iter(listed.iter().filter(is_foreign).map(|row| &row.name));
         let prefixes = [String::new()].into_iter().chain((2..).map(|number: usize| format!("{number}-")));
-        let mut names = prefixes.map(|prefix| client_name(&(prefix + &self.config.name), me));
+        let mut names = prefixes.map(|prefix| client_name(&(prefix + &self.config.member.name), me));
         let free = names.find(|name| !name.as_ref().is_ok_and(|name| taken.contains(name)));
         free.expect("the names never end").map_err(CommandError::unexpected)
     }
@@ -170,7 +170,7 @@ impl Steps<'_> {
     async fn check_user_pin(&self) -> Result<()> {
         let Ok(pin) = self.installation.read(files::USER_PIN) else { return Ok(()) };
         let login = keyraft::ConnectOptions::new()
-            .member(&self.config.socket)
+            .member(&self.config.member.socket)
             .pin(pin.as_str())
             .timeout(limits::ATTEMPT);
         let tried = async { keyraft::Group::connect_with(login)?.find("setup").await };
@@ -190,7 +190,7 @@ impl Steps<'_> {
         let limit = if self.mode.is_some() { IN_SYNC_TIMEOUT } else { self.limit };
         let (end, mut next_note) = (Clock.now() + limit, Clock.now() + NOTE_INTERVAL);
         loop {
-            member.check_running(&self.config.socket)?;
+            member.check_running(&self.config.member.socket)?;
             let reason = match step().await {
                 Err(problem) if matches!(problem.exit, Exit::TryAgain | Exit::Unreachable) => problem.message,
                 // In a container, the member would end with this command.

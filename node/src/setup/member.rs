@@ -111,15 +111,15 @@ pub(super) fn create(
 pub(super) fn rejoin(installation: &Installation, config: &Config) -> Result<()> {
     eprintln!("joining the group again");
     if installation.uses_systemd {
-        systemctl("stop", &config.socket)?;
+        systemctl("stop", &config.member.socket)?;
     }
     installation.begin(Mode::Rejoin)?;
     // An unfinished setup may have staged a client, which has left with the member. There is usually none.
     let _ = std::fs::remove_dir_all(installation.staged_client());
-    installation.prepare_data(&config.data)?;
+    installation.prepare_data(&config.member.dir)?;
     // Only the embedded token is a part of the data directory.
     let so_pin = || installation.read(files::TOKEN_SO_PIN).or_else(|_| random_pin());
-    let token_so_pin = config.token.module.is_none().then(so_pin).transpose()?;
+    let token_so_pin = config.member.module().is_none().then(so_pin).transpose()?;
     let request =
         Request { origin: RequestedOrigin::Rejoin, token_so_pin, waiting_setup: Some(std::process::id()) };
     send(installation, &request, Stdio::null())

@@ -217,11 +217,12 @@ fn complete(
     // do not: if all of them restarted, the last one would have no quorum for its own setup.
     let is_service = std::env::var_os("NOTIFY_SOCKET").is_some();
     let keeps_running = options.serve && (!is_service || mode.is_some_and(Mode::has_peers));
-    let was_running = mode.is_none() && std::os::unix::net::UnixStream::connect(&config.socket).is_ok();
+    let was_running =
+        mode.is_none() && std::os::unix::net::UnixStream::connect(&config.member.socket).is_ok();
     let mut member = if was_running && !(has_changed && installation.uses_systemd) {
         StartedMember::Unit
     } else {
-        StartedMember::start(&installation, &config.socket, keeps_running)?
+        StartedMember::start(&installation, &config.member.socket, keeps_running)?
     };
     let steps = group::Steps {
         installation: &installation,

@@ -8,6 +8,7 @@ use super::{address, settings};
 use crate::command::prelude::*;
 use keyraft_engine::member::FIRST_MEMBER;
 use keyraft_protocol::LockStatus;
+use keyraft_token::SlotChoice;
 
 fn refusal(installation: &Installation, why: impl std::fmt::Display) -> CommandError {
     let what = format!("{} already configures a member, and {why}", installation.config.display());
@@ -30,9 +31,9 @@ pub(super) fn check_files(installation: &Installation, options: &Setup) -> Resul
         "the invitation is from another group"
     } else if options.new_group && existing.member != FIRST_MEMBER {
         "it has joined its group, and not created it"
-    } else if options.data != Path::new(DEFAULT_DATA) && installation.data != config.data {
+    } else if options.data != Path::new(DEFAULT_DATA) && installation.data != config.member.dir {
         "it has another data directory"
-    } else if options.module.is_some() && config.token.module.is_none() {
+    } else if options.module.is_some() && config.member.module().is_none() {
         "it has the embedded token"
     } else {
         return Ok(());
@@ -45,10 +46,11 @@ pub(super) fn check_same_member(installation: &Installation, options: &Setup) ->
     let config = Config::load(&installation.config)?;
     let why = if Mode::requested(options)? == Some(Mode::Restore) {
         "a restore does not replace it".into()
-    } else if options.name.as_ref().is_some_and(|name| *name != config.name) {
-        format!("its name is '{}'", config.name)
+    } else if options.name.as_ref().is_some_and(|name| *name != config.member.name) {
+        format!("its name is '{}'", config.member.name)
     } else if options.module.is_some()
-        && (&options.token_label, options.token_slot) != (&config.token.label, config.token.slot)
+        && (options.token_label != config.token_label
+            || options.token_slot.is_some_and(|slot| config.member.token.slot != SlotChoice::Number(slot)))
     {
         "it has another token".into()
     } else {
@@ -96,11 +98,12 @@ pub(super) fn update_files(
     options.token_initialize_args_file.take_if(|path| respects_edits && !path.is_file());
     let (old, earlier) = (Config::load(&installation.config)?, installation.earlier_options());
     // Its client and its places go by its name, and with that of another member it would not start.
-    if let Some(name) = options.name.take_if(|name| *name != old.name) {
-        eprintln!("warning: the member keeps its name '{}', and does not become '{name}'", old.name);
+    if let Some(name) = options.name.take_if(|name| *name != old.member.name) {
+        eprintln!("warning: the member keeps its name '{}', and does not become '{name}'", old.member.name);
     }
-    options.listen =
-        options.listen.or_else(|| earlier.as_ref()?.contains_key("member.listen").then_some(old.listen));
+    options.listen = options
+        .listen
+        .or_else(|| earlier.as_ref()?.contains_key("member.listen").then_some(old.member.listen));
     let (given, (_, config)) = (settings::given(&options)?, Config::read(&installation.config)?);
     let mut earlier = match earlier {
         Some(earlier) => earlier,
@@ -111,7 +114,7 @@ pub(super) fn update_files(
     let mut changes = settings::changes(given, &mut earlier, is_complete, respects_edits);
     // A default follows the address that it was derived from.
     if options.listen.is_none()
-        && old.listen == address::listening(&old.advertise)
+        && old.member.listen == address::listening(&old.member.advertise)
         && let Some((_, Some(toml::Value::String(advertise)))) =
             changes.iter().find(|(key, _)| *key == "member.advertise")
     {

@@ -151,7 +151,7 @@ pub(super) fn outdated_secrets(
     {
         let (copy, secret) = (installation.path(name), SecretSource::File(path.clone()).read(purpose)?);
         let source = SecretSource::File(copy.clone());
-        let is_used = name == USER_PIN || new.domain_secret == source || new.token.pin == Some(source);
+        let is_used = name == USER_PIN || new.domain_secret == source || new.token_pin == Some(source);
         let modified = |path: &Path| path.metadata().ok()?.modified().ok();
         let was_edited = copy.exists() && (!recorded.contains_key(name) || modified(path) < modified(&copy));
         let is_new_domain = name == DOMAIN_SECRET && old.domain != new.domain;

@@ -25,9 +25,9 @@ pub(super) fn summary(
     let (member, count) = (status.answered_by, status.members.len());
     let mut text = format!(
         "'{}' is set up as {member} of group '{}' at {}. The group has {count} member{}.",
-        config.name,
+        config.member.name,
         status.label,
-        config.advertise,
+        config.member.advertise,
         if count == 1 { "" } else { "s" }
     );
     if is_founder(mode, member) {
@@ -97,7 +97,7 @@ pub(super) fn of_repetition(
         (false, ..) if enabled_backups => "Its settings are unchanged",
         (false, ..) => "Nothing was changed",
     };
-    let (member, name) = (status.answered_by, &config.name);
+    let (member, name) = (status.answered_by, &config.member.name);
     let mut text = format!("'{name}' is already set up as {member} of group '{}'. {result}.", status.label);
     let needs_ceremony = lock.is_some_and(|lock| lock.waiting.contains(&member));
     if needs_ceremony {
@@ -116,8 +116,8 @@ fields! {
         changed: bool = has_changed,
         group: String = status.group.to_string(),
         member: String = status.answered_by.to_string(),
-        name: String = config.name.clone(),
-        address: String = config.advertise.clone(),
+        name: String = config.member.name.clone(),
+        address: String = config.member.advertise.clone(),
         config: PathBuf = installation.config.clone(),
         keep_deleted_seconds: Option<u64> = is_founder.then_some(limits::KEEP_DELETED_DEFAULT_SECONDS),
         restored_folders: Option<PathBuf> =

@@ -49,7 +49,7 @@ pub fn run(global: &Global, options: &TokenCheck, runtime: Runtime) -> Result<ou
         let _ = print(&report::unfinished(&progress.steps.take(), options.write), true);
     }
     let found = found?;
-    let section = section::recommend(section, &config.token, &found);
+    let section = section::recommend(section, &config, &found);
     let view = report::result(&found, &progress.steps.take(), section, options.write);
     let unsuitable =
         CommandError::new(Exit::CheckFailed, "the token cannot be a member", "see the failed step");
@@ -87,22 +87,22 @@ async fn begin_pin_attempt(
     token: &TokenConfig,
     progress: &Progress,
 ) -> Result<Option<PinAttempt>> {
-    let Some(pin) = token.pin.as_ref().filter(|_| config.data.is_dir()) else { return Ok(None) };
+    let Some(pin) = token.pin.as_ref().filter(|_| config.member.dir.is_dir()) else { return Ok(None) };
     let Ok(domain) = config.read_cloning_domain() else {
         let detail = "their record is not used, because the domain's secret cannot be read";
         progress.report(Finding::ok("refused PINs", detail).limited());
         return Ok(None);
     };
     let identity = rehearsal::identify(token).await.map_err(token_error)?;
-    PinAttempt::of_user(&config.data, &domain, &identity, pin).map(Some).map_err(token_error)
+    PinAttempt::of_user(&config.member.dir, &domain, &identity, pin).map(Some).map_err(token_error)
 }
 
 /// The configured token. A temporary one replaces an embedded token that `init` or `join` has yet to create, or
 /// that would be written to: a second writer makes the calls of a running member fail.
 fn token_to_check(config: &Config, write: bool) -> Result<(TokenConfig, Option<TemporaryPath>)> {
     let mut token = config.token_config(None);
-    let has_no_member =
-        !config.data.exists() || matches!(data_dir::load(&config.data), Err(DataDirError::Empty(_)));
+    let has_no_member = !config.member.dir.exists()
+        || matches!(data_dir::load(&config.member.dir), Err(DataDirError::Empty(_)));
     let is_replaced = |dir: &Path| if dir.exists() { write } else { has_no_member };
     if !matches!(&token.source, ModuleSource::Embedded { dir } if is_replaced(dir)) {
         return Ok((TokenConfig { pin: config.read_token_pin()?, ..token }, None));
@@ -124,7 +124,7 @@ fn token_error(error: impl std::fmt::Display) -> CommandError {
 fn describe_process(config: &Config) -> Finding {
     let users = passwd::read(passwd::USERS).unwrap_or_default();
     let user = process::user_name(rustix::process::geteuid().as_raw(), &users);
-    let mut names: BTreeSet<&str> = config.token.environment.keys().map(String::as_str).collect();
+    let mut names: BTreeSet<&str> = config.token_environment.keys().map(String::as_str).collect();
     names.extend(section::VENDOR_VARIABLES.iter().filter(|name| std::env::var_os(name).is_some()));
     let names = if names.is_empty() { "none".into() } else { Vec::from_iter(names).join(", ") };
     Finding::ok("environment", format!("user {user}, variables: {names}"))

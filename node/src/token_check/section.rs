@@ -1,7 +1,7 @@
 //! The section `token` of the configuration: the one that is checked, and the one that is recommended.
 
 use super::arguments::TokenCheck;
-use crate::config::{Config, TokenSection};
+use crate::config::Config;
 use crate::encoding::percent_encode;
 use crate::exit::{CommandError, Result};
 use crate::secret::SecretSource;
@@ -86,12 +86,12 @@ fn from_options(module: &str, options: &TokenCheck) -> Result<Table> {
 }
 
 /// The section for the token's role. It has no dialect, because a member learns that at each start.
-pub(super) fn recommend(mut section: Table, checked: &TokenSection, found: &Suitability) -> Option<Table> {
+pub(super) fn recommend(mut section: Table, checked: &Config, found: &Suitability) -> Option<Table> {
     let label = &found.identity.label;
     match found.role {
         TokenRole::None => return None,
         TokenRole::Sealing => {
-            let pin = match &checked.pin {
+            let pin = match &checked.token_pin {
                 Some(SecretSource::File(path)) => {
                     format!("&pin-source=file:{}", encode_path(path))
                 }
@@ -103,7 +103,7 @@ pub(super) fn recommend(mut section: Table, checked: &TokenSection, found: &Suit
                 }
                 _ => String::new(),
             };
-            let module = encode_path(checked.module.as_ref()?);
+            let module = encode_path(checked.member.module()?);
             let uri =
                 format!("pkcs11:token={};object=keyraft?module-path={module}{pin}", percent_encode(label));
             section.retain(|key, _| key == "environment");
@@ -113,7 +113,7 @@ pub(super) fn recommend(mut section: Table, checked: &TokenSection, found: &Suit
             // Otherwise a second token of the library would keep the member from starting.
             let is_named = ["label", "serial", "slot"].iter().any(|key| section.contains_key(*key));
             let is_text = !label.is_empty() && !label.contains(|c: char| c.is_control() || c == '\u{fffd}');
-            if checked.module.is_some() && !is_named && is_text {
+            if checked.member.module().is_some() && !is_named && is_text {
                 section.insert("label".into(), label.as_str().into());
             }
             section.extend(found.sessions.and_then(|n| Some(("sessions".into(), Value::try_from(n).ok()?))));
@@ -145,8 +145,7 @@ mod tests {
     fn recommended_section_fits_the_role_and_quotes_the_label() {
         let section: Table =
             "module = '/a b.so'\npin_file = '/pin'\ninitialize_args = 'secret'".parse().unwrap();
-        let parse =
-            |section| Config::parse(Path::new("/k.toml"), &(to_text(section) + NO_MEMBER)).unwrap().token;
+        let parse = |section| Config::parse(Path::new("/k.toml"), &(to_text(section) + NO_MEMBER)).unwrap();
         let recommended = |role| {
             let [manufacturer, model, serial, label] = ["", "", "", "a\";id=1"].map(String::from);
             let identity = TokenIdentity { manufacturer, model, serial, label };
@@ -159,8 +158,11 @@ mod tests {
             };
             recommend(section.clone(), &parse(section.clone()), &found)
         };
-        let member = parse(recommended(TokenRole::Importing).unwrap());
-        assert_eq!((member.label.as_deref(), member.settings.sessions), (Some("a\";id=1"), 6));
+        let config = parse(recommended(TokenRole::Importing).unwrap());
+        assert_eq!(
+            (config.token_label.as_deref(), config.member.token.settings.sessions),
+            (Some("a\";id=1"), 6)
+        );
         let uri = "pkcs11:token=a%22%3Bid%3D1;object=keyraft?module-path=/a%20b.so&pin-source=file:/pin";
         let sealing = to_text(recommended(TokenRole::Sealing).unwrap());
         assert_eq!(sealing, format!("[token]\nmodule = \"embedded\"\npin_key = \"{uri}\"\n"));

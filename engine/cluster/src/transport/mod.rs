@@ -78,7 +78,7 @@ pub use server::{serve_tcp, serve_unix};
 pub use tcp_listeners::{TcpListeners, VirtualListeners, bind_tcp, is_address_missing};
 pub use tls::BackupSigner;
 pub use tls::own_certificate;
-pub use unix::{bind_unix, check_socket_path, find_inaccessible_directory};
+pub use unix::{SOCKET_PATH_MAX_BYTES, bind_unix, check_socket_path, find_inaccessible_directory};
 
 use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;

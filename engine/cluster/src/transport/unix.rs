@@ -12,16 +12,16 @@ use std::path::{Path, PathBuf};
 use tokio::net::UnixListener;
 
 /// The maximum length of a socket's path in the kernel, bytes.
-const PATH_MAX_BYTES: usize = 107;
+pub const SOCKET_PATH_MAX_BYTES: usize = 107;
 
 /// Refuses a path that is too long for a socket, because the kernel's error does not explain it.
 pub fn check_socket_path(path: &Path) -> io::Result<()> {
     let length = path.as_os_str().len();
-    if length <= PATH_MAX_BYTES {
+    if length <= SOCKET_PATH_MAX_BYTES {
         return Ok(());
     }
     let message = format!(
-        "the socket path {} has {length} bytes and the kernel takes {PATH_MAX_BYTES}: choose a shorter one",
+        "the socket path {} has {length} bytes and the kernel takes {SOCKET_PATH_MAX_BYTES}: choose a shorter one",
         path.display()
     );
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))

@@ -1,8 +1,6 @@
 //! The KMIP port of a member in this process.
 
-use crate::Error;
 use keyraft_engine::transport::KmipConfig;
-use keyraft_engine::transport::pki::kmip::{host_names, is_host_name};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -29,7 +27,7 @@ use std::path::PathBuf;
 /// # Ok(()) });
 /// ```
 #[derive(Clone, Debug)]
-pub struct KmipOptions(KmipConfig);
+pub struct KmipOptions(pub(crate) KmipConfig);
 
 impl KmipOptions {
     /// A port at this address. The usual port number is 5696.
@@ -55,14 +53,5 @@ impl KmipOptions {
     #[must_use]
     pub fn allow_tls12(self) -> Self {
         Self(KmipConfig { tls12: true, ..self.0 })
-    }
-
-    /// `addresses` are the member's own.
-    pub(crate) fn config(&self, addresses: [&String; 2]) -> Result<KmipConfig, Error> {
-        if let Some(name) = self.0.names.iter().find(|name| !is_host_name(name)) {
-            let text = format!("KmipOptions::host_name: '{name}' is neither a host name nor an IP address");
-            return Err(Error::Refused(text));
-        }
-        Ok(KmipConfig { names: host_names(&self.0.names, self.0.listen.ip(), addresses), ..self.0.clone() })
     }
 }

@@ -8,7 +8,7 @@
 //! that. Keys and groups therefore refer to a `LocalMember`, which forwards to the engine that runs at the moment. They may
 //! outlive the member, and must not keep its data directory open, so stopping it also ends their requests.
 //!
-//! `MemberOptions` only checks and converts the settings. Whether the member comes from a new group, an invitation, its
+//! `MemberOptions` fills in the engine's settings. Whether the member comes from a new group, an invitation, its
 //! peers or a backup, `operations::ensure` brings it up, as it does for the commands.
 
 pub(crate) mod handle; // `Member`, and its start

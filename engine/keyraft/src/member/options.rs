@@ -6,16 +6,16 @@ use super::runtime::{spawn, spawn_cancellable};
 use crate::error::fill_random;
 use crate::operations::ensure::{Ensured, NewToken, Origin, ensure_member};
 use crate::{Error, KmipOptions};
-use keyraft_client::domain::HostPort;
 use keyraft_client::protocol::SecretBytes;
 use keyraft_custody::admission::{Domain, Invitation, JoinSecret};
 use keyraft_engine::formation::Formation;
-use keyraft_engine::member::{DataDirError, InitGroup, MemberConfig, data_dir};
-use keyraft_engine::raft::{Timings, TimingsError, check_timings};
+use keyraft_engine::member::{DataDirError, InitGroup, InvalidSetting, MemberConfig, data_dir};
+use keyraft_engine::raft::TimingsError;
 use keyraft_engine::virtual_slot::pin;
-use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenSettings};
+use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenSettings};
 use std::fmt;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::PathBuf;
 use std::time::Duration;
 use zeroize::Zeroizing;
@@ -55,11 +55,7 @@ const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(60 * 60);
 /// ```
 #[derive(Clone)]
 pub struct MemberOptions {
-    dir: PathBuf,
-    name: String,
-    address: String,
-    library: Option<(PathBuf, SlotChoice)>,
-    settings: TokenSettings,
+    member: MemberConfig<()>,
     pin: Zeroizing<String>,
     domain: (String, Zeroizing<String>),
     recovery_key: Option<Vec<u8>>,
@@ -68,22 +64,21 @@ pub struct MemberOptions {
     is_locked: bool,
     pub(crate) accepted_tokens: Vec<String>,
     pub(crate) accepts_unconfirmed_backup: bool,
-    listen: Option<SocketAddr>,
-    socket: Option<PathBuf>,
-    socket_users: Vec<u32>,
-    kmip: Option<KmipOptions>,
-    timings: Timings,
     timeout: Option<Duration>,
 }
+
+// The settings have room for shared objects of the program `keyraft` and of simulations, which no option sets.
+impl UnwindSafe for MemberOptions {}
+impl RefUnwindSafe for MemberOptions {}
 
 /// Without the secrets.
 impl fmt::Debug for MemberOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { dir, name, address, .. } = self;
+        let MemberConfig { dir, name, advertise, .. } = &self.member;
         f.debug_struct("MemberOptions")
             .field("dir", dir)
             .field("name", name)
-            .field("address", address)
+            .field("address", advertise)
             .finish_non_exhaustive()
     }
 }
@@ -92,13 +87,8 @@ impl MemberOptions {
     /// A member with this data directory, which other members reach at `address` (`host:port`). It listens on that address,
     /// or on all interfaces if `host` is a name, unless [`MemberOptions::listen`] sets another.
     pub fn new(dir: impl Into<PathBuf>, address: impl Into<String>) -> Self {
-        let address = address.into();
         Self {
-            dir: dir.into(),
-            name: address.clone(),
-            address,
-            library: None,
-            settings: TokenSettings::default(),
+            member: MemberConfig::new(dir.into(), address.into()),
             pin: Zeroizing::default(),
             domain: (String::new(), Zeroizing::default()),
             recovery_key: None,
@@ -107,19 +97,15 @@ impl MemberOptions {
             is_locked: false,
             accepted_tokens: Vec::new(),
             accepts_unconfirmed_backup: false,
-            listen: None,
-            socket: None,
-            socket_users: Vec::new(),
-            kmip: None,
-            timings: Timings::default(),
             timeout: None,
         }
     }
 
     /// Sets the name that status and logs show. The default is the address.
     #[must_use]
-    pub fn name(self, name: impl Into<String>) -> Self {
-        Self { name: name.into(), ..self }
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.member.name = name.into();
+        self
     }
 
     /// Uses the initialised token with this label in a PKCS#11 library, instead of the embedded one.
@@ -127,20 +113,25 @@ impl MemberOptions {
     /// [Stop](Member::stop) such a member before the program exits. Some libraries, such as SoftHSM, crash if the process
     /// exits during one of their calls.
     #[must_use]
-    pub fn token_library(self, path: impl Into<PathBuf>, label: impl Into<String>) -> Self {
-        Self { library: Some((path.into(), SlotChoice::Label(label.into()))), ..self }
+    pub fn token_library(mut self, path: impl Into<PathBuf>, label: impl Into<String>) -> Self {
+        self.member.token.source = ModuleSource::Library { path: path.into() };
+        self.member.token.slot = SlotChoice::Label(label.into());
+        self
     }
 
     /// Like [`MemberOptions::token_library`], but selects the token by the number of its slot.
     #[must_use]
-    pub fn token_slot(self, path: impl Into<PathBuf>, slot: u64) -> Self {
-        Self { library: Some((path.into(), SlotChoice::Number(slot))), ..self }
+    pub fn token_slot(mut self, path: impl Into<PathBuf>, slot: u64) -> Self {
+        self.member.token.source = ModuleSource::Library { path: path.into() };
+        self.member.token.slot = SlotChoice::Number(slot);
+        self
     }
 
     /// Sets what only some devices need: a string for C_Initialize, timeouts, sessions and the dialect.
     #[must_use]
-    pub fn token_settings(self, settings: TokenSettings) -> Self {
-        Self { settings, ..self }
+    pub fn token_settings(mut self, settings: TokenSettings) -> Self {
+        self.member.token.settings = settings;
+        self
     }
 
     /// Sets the user PIN of the token. An embedded token is created with it.
@@ -209,42 +200,48 @@ impl MemberOptions {
     /// Listens on this address, for example in a container or behind NAT. Others are still told the address that
     /// [`MemberOptions::new`] was given.
     #[must_use]
-    pub fn listen(self, address: SocketAddr) -> Self {
-        Self { listen: Some(address), ..self }
+    pub fn listen(mut self, address: SocketAddr) -> Self {
+        self.member.listen = address;
+        self
     }
 
     /// Sets the path of the Unix socket. The default is `keyraft.sock` in the data directory, which only its owner can
     /// enter.
     #[must_use]
-    pub fn socket(self, path: impl Into<PathBuf>) -> Self {
-        Self { socket: Some(path.into()), ..self }
+    pub fn socket(mut self, path: impl Into<PathBuf>) -> Self {
+        self.member.socket = path.into();
+        self
     }
 
     /// Lets the users with these ids use the [socket](MemberOptions::socket), which must be in a directory that they can
     /// enter. They log in with a PIN. Root and the program's own user may always use it, and are operators.
     #[must_use]
-    pub fn socket_users(self, users: impl IntoIterator<Item = u32>) -> Self {
-        Self { socket_users: users.into_iter().collect(), ..self }
+    pub fn socket_users(mut self, users: impl IntoIterator<Item = u32>) -> Self {
+        self.member.socket_users = users.into_iter().collect();
+        self
     }
 
     /// Opens a KMIP port.
     #[must_use]
-    pub fn kmip(self, kmip: KmipOptions) -> Self {
-        Self { kmip: Some(kmip), ..self }
+    pub fn kmip(mut self, kmip: KmipOptions) -> Self {
+        self.member.kmip = Some(kmip.0);
+        self
     }
 
     /// Sets the interval of Raft's heartbeats, which is 50 ms by default. It may be at most half of the shortest
     /// [election timeout](MemberOptions::election_timeout).
     #[must_use]
-    pub fn heartbeat_interval(self, heartbeat: Duration) -> Self {
-        Self { timings: Timings { heartbeat, ..self.timings }, ..self }
+    pub fn heartbeat_interval(mut self, heartbeat: Duration) -> Self {
+        self.member.timings.heartbeat = heartbeat;
+        self
     }
 
     /// Sets the range of Raft's election timeout, which is 150 to 300 ms by default. A silent primary is replaced after
     /// at most about twice `max`. Longer times suit distant sites. Members may have different times.
     #[must_use]
-    pub fn election_timeout(self, min: Duration, max: Duration) -> Self {
-        Self { timings: Timings { election_min: min, election_max: max, ..self.timings }, ..self }
+    pub fn election_timeout(mut self, min: Duration, max: Duration) -> Self {
+        (self.member.timings.election_min, self.member.timings.election_max) = (min, max);
+        self
     }
 
     /// Sets the time after which a call of [`Member::group`] or [`Member::partition`] fails, including its
@@ -257,7 +254,7 @@ impl MemberOptions {
 
     /// True if the data directory contains a member, which [`MemberOptions::start`] starts.
     pub fn exists(&self) -> bool {
-        !matches!(data_dir::load(&self.dir), Err(DataDirError::Empty(_)))
+        !matches!(data_dir::load(&self.member.dir), Err(DataDirError::Empty(_)))
     }
 
     /// Creates a group with this member, starts it, and waits until it serves.
@@ -370,21 +367,43 @@ impl MemberOptions {
     }
 
     fn call_timeout(&self) -> Duration {
-        self.timeout.unwrap_or_else(|| self.settings.timeouts.change())
+        self.timeout.unwrap_or_else(|| self.member.token.settings.timeouts.change())
     }
 
-    fn check_times(&self) -> Result<(), Error> {
-        let why = match check_timings(self.timings) {
-            _ if self.timeout == Some(Duration::ZERO) => "timeout is 0",
-            _ if self.timings.heartbeat.as_millis() == 0 => "heartbeat_interval is less than 1 ms",
-            _ if self.timings.election_max > ELECTION_TIMEOUT_MAX => "election_timeout is more than an hour",
-            Err(TimingsError::ElectionMinTooShort) => {
-                "election_timeout: min is less than twice the heartbeat interval"
+    /// What is wrong, under the name of its option.
+    fn find_mistake(&self) -> Option<String> {
+        let timings = self.member.timings;
+        let why = match self.member.check() {
+            Err(InvalidSetting::Advertise) => {
+                return Some(format!("'{}' is not host:port", self.member.advertise));
             }
-            Err(TimingsError::ElectionMaxTooShort) => "election_timeout: max is not greater than min",
-            Ok(()) => return Ok(()),
+            Err(InvalidSetting::KmipName(name)) => {
+                return Some(format!(
+                    "KmipOptions::host_name: '{name}' is neither a host name nor an IP address"
+                ));
+            }
+            Err(InvalidSetting::Socket(error)) => format!("socket: {error}"),
+            Err(InvalidSetting::Token(name, valid)) => format!("token_settings: for {name}, use {valid}"),
+            _ if self.timeout == Some(Duration::ZERO) => "timeout is 0".into(),
+            _ if timings.heartbeat.as_millis() == 0 => "heartbeat_interval is less than 1 ms".into(),
+            _ if timings.election_max > ELECTION_TIMEOUT_MAX => {
+                "election_timeout is more than an hour".into()
+            }
+            Err(InvalidSetting::Timings(TimingsError::ElectionMinTooShort)) => {
+                "election_timeout: min is less than twice the heartbeat interval".into()
+            }
+            Err(InvalidSetting::Timings(TimingsError::ElectionMaxTooShort)) => {
+                "election_timeout: max is not greater than min".into()
+            }
+            Ok(()) if self.member.module().is_none() && !cfg!(feature = "embedded-token") => {
+                let why = "this program has no embedded token: name a token with MemberOptions::token_library, \
+                           or enable keyraft's feature 'embedded-token'";
+                return Some(why.into());
+            }
+            Ok(()) if self.pin.is_empty() => "token_pin is missing".into(),
+            Ok(()) => return None,
         };
-        Err(Error::Refused(format!("MemberOptions::{why}")))
+        Some(format!("MemberOptions::{why}"))
     }
 
     pub(crate) fn config(&self) -> Result<MemberConfig, Error> {
@@ -396,58 +415,16 @@ impl MemberOptions {
         let (name, secret) = &self.domain;
         let domain = Domain::new(name.clone(), Zeroizing::new(secret.as_bytes().to_vec()))
             .map_err(|error| Error::Refused(format!("MemberOptions::domain: {error}")))?;
-        let port = HostPort::parse(&self.address).map(|address| address.port);
-        let port = port.ok_or_else(|| Error::Refused(format!("'{}' is not host:port", self.address)))?;
-        let listen = self.listen.or(self.address.parse().ok());
-        let listen = listen.unwrap_or(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)));
-        self.check_times()?;
-        let (source, slot) = match &self.library {
-            Some((path, slot)) => (ModuleSource::Library { path: path.clone() }, slot.clone()),
-            None if !cfg!(feature = "embedded-token") => {
-                let why = "this program has no embedded token: name a token with MemberOptions::token_library, \
-                           or enable keyraft's feature 'embedded-token'";
-                return Err(Error::Refused(why.into()));
-            }
-            None => (ModuleSource::Embedded { dir: self.dir.join("token") }, SlotChoice::Only),
-        };
-        self.settings.check().map_err(|(name, valid)| {
-            Error::Refused(format!("MemberOptions::token_settings: for {name}, use {valid}"))
-        })?;
-        if self.pin.is_empty() {
-            return Err(Error::Refused("MemberOptions::token_pin is missing".into()));
+        match self.find_mistake() {
+            Some(why) => Err(Error::Refused(why)),
+            None => Ok(self.member.clone().complete(Some(Pin::new(self.pin.to_string())), domain)),
         }
-        let pin = Some(Pin::new(self.pin.to_string()));
-        Ok(MemberConfig {
-            dir: self.dir.clone(),
-            name: self.name.clone(),
-            listen,
-            advertise: self.address.clone(),
-            socket: self.socket.clone().unwrap_or_else(|| self.dir.join("keyraft.sock")),
-            socket_users: self.socket_users.clone(),
-            token: TokenConfig {
-                source,
-                slot,
-                pin,
-                residency: None,
-                fips: None,
-                settings: self.settings.clone(),
-            },
-            domain,
-            timings: self.timings,
-            kmip: self
-                .kmip
-                .as_ref()
-                .map(|kmip| kmip.config([&self.address, &listen.to_string()]))
-                .transpose()?,
-            monitored_interfaces: Vec::new(),
-            address_host: None,
-        })
     }
 
     /// An embedded token is created with a random PIN of the security officer, which nobody needs: if the token is lost,
     /// a new one receives the keys from the group.
     fn new_token(&self) -> Result<Option<NewToken>, Error> {
-        if self.library.is_some() {
+        if self.member.module().is_some() {
             return Ok(None);
         }
         let mut random = [0; 16];

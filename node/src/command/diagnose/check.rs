@@ -98,7 +98,7 @@ fn warn_about_short_pin(global: &Global) {
     if global.socket.is_none()
         && global.operator.is_none()
         && let Ok(config) = Config::load(&global.config)
-        && matches!(config.token.pin, Some(SecretSource::File(_)))
+        && matches!(config.token_pin, Some(SecretSource::File(_)))
         && let Ok(pin) = config.read_token_pin()
         && let Some(note) = engine::short_pin_note(&config.token_config(pin))
     {

@@ -57,7 +57,7 @@ impl InitLock {
         if config.formation.is_some() {
             return Ok(given.flat_map(|names| names.split(',')).map(|name| name.trim().into()).collect());
         }
-        self.check_name(&config.name).map(|()| given.cloned().collect())
+        self.check_name(&config.member.name).map(|()| given.cloned().collect())
     }
 
     /// An error if another token is accepted than that of the member with this name.

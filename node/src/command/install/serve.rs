@@ -63,7 +63,8 @@ fn supervise(global: &Global, parent: Option<u32>) -> Result<u8> {
     }
     serve::start_log(&config.log)?;
     // A single thread, because the member's process ends with the thread that has started it.
-    runtime(false)?.block_on(supervisor::supervise(&config.socket, config.token.settings.timeouts.open))
+    runtime(false)?
+        .block_on(supervisor::supervise(&config.member.socket, config.member.token.settings.timeouts.open))
 }
 
 fn serve_member(global: &Global, parent: u32, again: bool) -> Result<()> {

@@ -31,8 +31,10 @@ impl Action for Migrate {
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         let config = &self.prepare_offline(global)?;
         let Some(migration) = examine_migration(config)? else {
-            let text =
-                format!("{} has the current format: there is nothing to migrate", config.data.display());
+            let text = format!(
+                "{} has the current format: there is nothing to migrate",
+                config.member.dir.display()
+            );
             return Ok(CommandOutput::new(text, Current { migrated: false, needs_migration: false }));
         };
         let summary = migration.summary();
@@ -60,7 +62,7 @@ impl Action for Migrate {
 
 /// Reads and locks the data directory, if it needs a migration.
 pub(crate) fn examine_migration(config: &Config) -> Result<Option<Migration>> {
-    Migration::examine(&config.data).map_err(migrate_error)
+    Migration::examine(&config.member.dir).map_err(migrate_error)
 }
 
 fn describe(summary: &Summary) -> String {

@@ -67,7 +67,7 @@ impl Action for Recover {
         // A migration needs the PIN, so the token is unlocked first.
         if !self.token.create_token
             && so_pin_source(&self.token).is_some()
-            && old_data_dir::identity(&config.data).is_some()
+            && old_data_dir::identity(&config.member.dir).is_some()
             && let Some(_locked) = examine_migration(&config)?
         {
             prepare_token(&config, &self.token, &runtime)?;
