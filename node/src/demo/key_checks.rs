@@ -4,11 +4,11 @@
 use super::group::Group;
 use super::report::DemoReport;
 use super::signature_check;
-use crate::command::key::cipher::{decryption, encryption};
 use crate::command::key::operations::{KeyOperation, public_key_object};
 use crate::exit::{CommandError, Result};
 use crate::mechanism;
 use crate::member_client::Requests;
+use keyraft::operations::Cipher;
 use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::{KeyAlgorithm, MemberId, ObjectClass, ObjectId, UseKind};
 use keyraft_protocol::ObjectRow;
@@ -98,17 +98,16 @@ async fn check_signature(client: Requests<'_>, key: &DemoKey, at: MemberId) -> C
 }
 
 async fn check_encryption(client: Requests<'_>, key: &DemoKey, from: MemberId, to: MemberId) -> Checked {
-    let data = Zeroizing::new(DATA.to_vec());
-    let (operation, mut sealed) =
-        encryption(key.private_object()?, NamedMechanism::AesGcm, data, b"", Some(from))?;
-    let (ciphertext, encrypted_by) = operation.run(client).await?;
-    sealed.extend_from_slice(&ciphertext);
-    let operation = decryption(key.private_object()?, NamedMechanism::AesGcm, sealed.into(), b"", Some(to))?;
-    let (plaintext, decrypted_by) = operation.run(client).await?;
-    let is_correct = encrypted_by == from
-        && decrypted_by == to
-        && plaintext.as_slice() == DATA
-        && !ciphertext.starts_with(DATA);
+    let (object, named) = (key.private_object()?, NamedMechanism::AesGcm);
+    let encryption = Cipher::encryption(object, named, DATA.to_vec().into(), b"")?;
+    let (sealed, encrypted_by) = encryption.run(&client.objects()?.at(Some(from))).await?;
+    let decryption = Cipher::decryption(object, named, sealed.0.clone(), b"");
+    let decryption = decryption.ok_or_else(|| CommandError::unexpected("the ciphertext is too short"))?;
+    let (plaintext, decrypted_by) = decryption.run(&client.objects()?.at(Some(to))).await?;
+    let is_correct = encrypted_by == Some(from)
+        && decrypted_by == Some(to)
+        && plaintext.0.as_slice() == DATA
+        && !sealed.0[named.prefix_bytes()..].starts_with(DATA);
     Ok((is_correct, format!("encrypted by {from} with '{}', decrypted by {to}", key.label)))
 }
 

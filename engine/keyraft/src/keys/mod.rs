@@ -11,7 +11,7 @@
 //! Labels are not unique in PKCS#11. `find_or_generate` still gives simultaneous callers the same key, because its creation
 //! carries a condition that the primary checks: no object has got this label since the search.
 
-mod ciphers; // encryption and encapsulation
+pub(crate) mod ciphers; // encryption and encapsulation
 mod creation; // generates, imports and finds keys
 mod jose; // JOSE algorithms and JSON Web Keys
 pub(crate) mod key;

@@ -14,6 +14,7 @@ pub use crate::access::client_folder;
 pub use crate::access::records::{Records, quotas_of, roles_by_client};
 pub use crate::calls::{Call, Objects, Requests};
 pub use crate::group::status;
+pub use crate::keys::ciphers::Cipher;
 pub use crate::members::changes::INVITATION_LIFE_SECONDS;
 pub use crate::members::removal::{Removed, last_removed_named, removed_named};
 pub use crate::partitions::{percent_encode, token_uri};

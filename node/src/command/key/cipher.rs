@@ -7,11 +7,9 @@ use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::Encoding;
 use crate::files::output_file::Secrecy;
-use crate::secret::fill_random;
-use cryptoki_sys::CKM_AES_CBC;
+use keyraft::operations::Cipher;
 use keyraft_client::objects::{NamedMechanism, Purpose};
-use keyraft_core::domain::{Mechanism, Parameters, RuleScope, UseKind, input_lengths};
-use keyraft_protocol::SecretBytes;
+use keyraft_core::domain::{RuleScope, UseKind, input_lengths};
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
 use zeroize::Zeroizing;
@@ -84,7 +82,7 @@ impl Action for KeyDecrypt {
     }
 }
 
-/// One encryption or decryption. Its result takes the place of its input, so a long file is in memory only once.
+/// One run of either command.
 struct CipherJob<'a> {
     client: Requests<'a>,
     options: &'a KeyCipher,
@@ -125,35 +123,26 @@ impl<'a> CipherJob<'a> {
             objects = objects.without_replay();
         }
         loop {
-            let (operation, mut prefix) = self.read(&input, &name)?;
-            let is_long = operation.data.len() > input_lengths::data_max_bytes(&self.kind);
-            let KeyOperation { object, kind, mechanism, data, .. } = operation;
-            let result = match kind {
-                _ if is_long && self.named == NamedMechanism::AesCbcPad => {
-                    self.check_no_rule().await?;
-                    cbc_in_pieces(&objects, object, kind, mechanism, data).await
-                }
-                UseKind::Encrypt => {
-                    objects.encrypt_with_any_iv(object, mechanism, &mut prefix, SecretBytes(data)).await
-                }
-                _ => objects.use_key(object, kind, mechanism, SecretBytes(data)).await,
+            let cipher = self.read(&input, &name)?;
+            let is_long = cipher.input_bytes() > input_lengths::data_max_bytes(&self.kind);
+            let result = if is_long && self.named == NamedMechanism::AesCbcPad {
+                self.check_no_rule().await?;
+                cipher.run_cbc_in_pieces(&objects).await
+            } else {
+                cipher.run(&objects).await
             };
             match (result, start.take()) {
                 (Err(failure), Some(start)) if is_long && failure.kind == FailureKind::TokenFailed => {
                     input.seek(SeekFrom::Start(start)).map_err(|error| streams::unreadable(&name, &error))?;
                 }
-                (result, _) => {
-                    let (mut output, by) = KeyOperation::with_member(result?)?;
-                    output.splice(..0, prefix);
-                    return Ok((output, by));
-                }
+                (result, _) => return KeyOperation::with_member(result?),
             }
         }
     }
 
-    /// The request, and what precedes its result. Each call chooses a new IV, because the file may have changed.
-    fn read(&self, input: &File, name: &str) -> Result<(KeyOperation, Vec<u8>)> {
-        let Self { object, named, at, options, .. } = *self;
+    /// Each call chooses a new IV, because the file may have changed.
+    fn read(&self, input: &File, name: &str) -> Result<Cipher> {
+        let Self { object, named, options, .. } = *self;
         // The length of a pipe is unknown, and may be endless.
         let max = if is_file(input) {
             data_max_bytes(named)
@@ -166,7 +155,12 @@ impl<'a> CipherJob<'a> {
                 0 => "encrypt the data with an AES key",
                 _ => "split the data, and encrypt each piece",
             };
-            return encryption(object, named, streams::read_opened(input, name, max, help)?, aad, at);
+            return Ok(Cipher::encryption(
+                object,
+                named,
+                streams::read_opened(input, name, max, help)?,
+                aad,
+            )?);
         }
         let raw_max = named.prefix_bytes() + max + limits::CIPHER_OVERHEAD_MAX_BYTES;
         // Text has room for line breaks, or for colons.
@@ -177,7 +171,7 @@ impl<'a> CipherJob<'a> {
         };
         let mut ciphertext = streams::read_opened(input, name, file_max, USE_OUTPUT)?;
         options.encoding.decode_in_place(&mut ciphertext, "the ciphertext")?;
-        Ok((decryption(object, named, ciphertext, aad, at)?, Vec::new()))
+        decryption(object, named, ciphertext, aad)
     }
 
     /// Each piece would need an approval of its own, and would use it up before the next one is requested.
@@ -190,38 +184,6 @@ impl<'a> CipherJob<'a> {
         }
         Ok(())
     }
-}
-
-/// AES-CBC with padding, in calls that any member can execute. The last ciphertext block of a piece is the IV of the
-/// next, and only the last piece is padded.
-async fn cbc_in_pieces(
-    objects: &Objects<'_>,
-    object: ObjectId,
-    kind: UseKind,
-    padded: Mechanism,
-    mut data: Zeroizing<Vec<u8>>,
-) -> Result<(SecretBytes, Option<MemberId>), ApiError> {
-    let (mut parameters, mut start) = (padded.parameters.clone(), 0);
-    while let Some(piece) = data.get_mut(start..start + limits::STREAM_PART_BYTES + 1) {
-        let piece = &mut piece[..limits::STREAM_PART_BYTES];
-        let plain = Mechanism { number: CKM_AES_CBC, parameters };
-        let (output, _) =
-            objects.use_key(object, kind.clone(), plain, SecretBytes(piece.to_vec().into())).await?;
-        if output.0.len() != piece.len() {
-            return Err(ApiError::unexpected_answer());
-        }
-        let ciphertext = if kind == UseKind::Encrypt { &output.0[..] } else { &*piece };
-        parameters = Parameters::Bytes(
-            ciphertext[ciphertext.len() - NamedMechanism::AesCbcPad.prefix_bytes()..].to_vec(),
-        );
-        piece.copy_from_slice(&output.0);
-        start += piece.len();
-    }
-    let rest = SecretBytes(data[start..].to_vec().into());
-    let (last, by) = objects.use_key(object, kind, Mechanism { parameters, ..padded }, rest).await?;
-    data.truncate(start);
-    data.extend_from_slice(&last.0);
-    Ok((SecretBytes(data), by))
 }
 
 fn is_file(input: &File) -> bool {
@@ -238,42 +200,24 @@ fn data_max_bytes(named: NamedMechanism) -> usize {
     }
 }
 
-/// The request for an encryption, and the nonce or IV that precedes the ciphertext.
-pub(crate) fn encryption(
+fn decryption(
     object: ObjectId,
     named: NamedMechanism,
-    data: Zeroizing<Vec<u8>>,
+    input: Zeroizing<Vec<u8>>,
     aad: &[u8],
-    at: Option<MemberId>,
-) -> Result<(KeyOperation, Vec<u8>)> {
-    let mut prefix = vec![0; named.prefix_bytes()];
-    fill_random(&mut prefix)?;
-    let mechanism = named.mechanism(&prefix, aad);
-    Ok((KeyOperation { object, kind: UseKind::Encrypt, mechanism, data, at }, prefix))
-}
-
-/// The request for the decryption of the nonce or IV and the ciphertext of [`encryption`].
-pub(crate) fn decryption(
-    object: ObjectId,
-    named: NamedMechanism,
-    mut input: Zeroizing<Vec<u8>>,
-    aad: &[u8],
-    at: Option<MemberId>,
-) -> Result<KeyOperation> {
-    let prefix = input.get(..named.prefix_bytes());
-    let prefix = prefix.ok_or_else(|| CommandError::usage("the ciphertext is too short", USE_OUTPUT))?;
-    let mechanism = named.mechanism(prefix, aad);
-    input.drain(..named.prefix_bytes());
-    if input.len() > data_max_bytes(named) + limits::CIPHER_OVERHEAD_MAX_BYTES {
+) -> Result<Cipher> {
+    let cipher = Cipher::decryption(object, named, input, aad);
+    let cipher = cipher.ok_or_else(|| CommandError::usage("the ciphertext is too short", USE_OUTPUT))?;
+    let bytes = cipher.input_bytes();
+    if bytes > data_max_bytes(named) + limits::CIPHER_OVERHEAD_MAX_BYTES {
         return Err(CommandError::usage("the ciphertext is too long", USE_OUTPUT));
     }
     // A member would name the length of the last piece.
-    if named == NamedMechanism::AesCbcPad && !input.len().is_multiple_of(named.prefix_bytes()) {
-        let what =
-            format!("the ciphertext has {} bytes after its IV, which are not whole blocks", input.len());
+    if named == NamedMechanism::AesCbcPad && !bytes.is_multiple_of(named.prefix_bytes()) {
+        let what = format!("the ciphertext has {bytes} bytes after its IV, which are not whole blocks");
         return Err(CommandError::usage(what, USE_OUTPUT));
     }
-    Ok(KeyOperation { object, kind: UseKind::Decrypt, mechanism, data: input, at })
+    Ok(cipher)
 }
 
 fn check_aad(named: NamedMechanism, cipher: &KeyCipher) -> Result<()> {
@@ -282,31 +226,4 @@ fn check_aad(named: NamedMechanism, cipher: &KeyCipher) -> Result<()> {
     }
     let what = format!("{} has no additional data", named.name());
     Err(CommandError::usage(what, "leave out --aad, or use aes-gcm"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nonce_precedes_the_ciphertext() {
-        let data = || Zeroizing::new(b"clear".to_vec());
-        let (operation, prefix) =
-            encryption(ObjectId(1), NamedMechanism::AesGcm, data(), b"a", None).expect("is created");
-        assert_eq!(prefix.len(), 12);
-        let Parameters::Gcm { iv, aad, tag_bits } = &operation.mechanism.parameters else { panic!("is GCM") };
-        assert_eq!((iv, aad.as_slice(), *tag_bits), (&prefix, &b"a"[..], 128));
-        let ciphertext = [&prefix[..], b"cipher"].concat();
-        let decryption_request =
-            decryption(ObjectId(1), NamedMechanism::AesGcm, ciphertext.into(), b"a", None)
-                .expect("is created");
-        assert_eq!(decryption_request.mechanism, operation.mechanism);
-        assert_eq!(*decryption_request.data, b"cipher");
-        assert!(
-            decryption(ObjectId(1), NamedMechanism::AesGcm, b"short".to_vec().into(), b"", None).is_err()
-        );
-        let (operation, prefix) =
-            encryption(ObjectId(1), NamedMechanism::RsaOaep, data(), b"", None).expect("is created");
-        assert!(prefix.is_empty() && *operation.data == b"clear");
-    }
 }

@@ -1,7 +1,7 @@
 //! `key`: the commands for the keys of one partition.
 
 mod adopt; // `key adopt`
-pub(crate) mod cipher; // `key encrypt` and `key decrypt`
+mod cipher; // `key encrypt` and `key decrypt`
 pub(super) mod copy; // `key copy`
 mod create; // `key create`
 pub(crate) mod creation; // what `key create` and `key import` share
