@@ -80,7 +80,7 @@ impl Action for KeyRingCommand {
                 (ring, true)
             }
             (Self::Retire { below, .. }, Ok(ring)) => {
-                keyraft::operations::key_rings::retire(&ring, *below).await??;
+                keyraft::operations::retire_versions(&ring, *below).await??;
                 (ring, false)
             }
             (Self::Show(_), Ok(ring)) => (ring, false),

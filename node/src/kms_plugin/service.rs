@@ -4,7 +4,7 @@ use super::KmsPlugin;
 use super::key_id::KeyId;
 use super::messages::{Data, Encrypted, Health};
 use crate::output::printable;
-use keyraft::operations::key_rings;
+use keyraft::operations::group_epoch;
 use keyraft::{ConnectOptions, Error, Group, KeyRing, KeyVersion};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
@@ -112,7 +112,7 @@ impl Service {
             ring.current().await?;
             ring.encrypt(plaintext, ASSOCIATED_DATA).await
         };
-        let (ciphertext, epoch) = tokio::join!(encrypt, key_rings::epoch(&self.group));
+        let (ciphertext, epoch) = tokio::join!(encrypt, group_epoch(&self.group));
         let ciphertext = ciphertext?;
         let id = KeyId { version: KeyVersion::of(&ciphertext)?, epoch: epoch? };
         if let Some(earlier) = earlier.filter(|earlier| !id.may_follow(*earlier)) {

@@ -2,13 +2,13 @@
 
 use super::key_version::{HEADER_BYTES, KeyVersion};
 use super::ring_keys::{self, Listing, RingKeys, Version};
-use crate::calls::{Call, Handle, PartitionClient};
+use crate::calls::{Call, Handle, PartitionClient, offload, run};
 use crate::error::{Error, fill_random};
 use crate::group::Group;
 use crate::keys::check_associated_data;
 use crate::{KeySpec, Mechanism};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
-use keyraft_client::domain::{AttributeType, AttributeValue, Attributes, KeyAlgorithm};
+use keyraft_client::domain::{AttributeType, AttributeValue, Attributes, ClusterEpoch, KeyAlgorithm};
 use keyraft_client::limits;
 use keyraft_client::protocol::{ApiError, SlotRequest};
 use keyraft_macros::interface;
@@ -310,7 +310,7 @@ impl KeyRing {
     }
 
     /// The inner error is that of a deletion, which can name a request for approval.
-    pub(crate) async fn try_to_retire(
+    async fn try_to_retire(
         &self,
         call: &Call,
         number: u32,
@@ -395,4 +395,19 @@ impl crate::KeyRing {
     pub fn blocking(&self) -> &crate::blocking::KeyRing {
         &self.0
     }
+}
+
+/// The group's epoch. A restore increases it, and can make an earlier version of a ring the newest again.
+#[doc(hidden)]
+pub async fn group_epoch(group: &crate::Group) -> Result<ClusterEpoch, Error> {
+    offload(&group.blocking().0, |_, call| Ok(run(call.requests().status())?.epoch)).await
+}
+
+/// `retire_below` for the command. The inner error is that of a deletion, which can name a request for approval.
+#[doc(hidden)]
+pub async fn retire_versions(
+    ring: &crate::KeyRing,
+    below: u32,
+) -> Result<Result<Vec<KeyVersion>, ApiError>, Error> {
+    offload(&ring.blocking().0, move |ring, call| run(ring.try_to_retire(call, below))).await
 }

@@ -7,13 +7,13 @@ pub mod backups; // reads and records backups
 pub mod ensure; // brings up a member
 #[cfg(feature = "hsm-member")]
 pub mod files; // writes credentials and backups
-pub mod key_rings; // which keys belong to a ring
 
 #[cfg(feature = "hsm-member")]
 pub use crate::access::client_folder;
 pub use crate::access::records::{Records, quotas_of, roles_by_client};
 pub use crate::calls::{Call, Objects, Requests};
 pub use crate::group::status;
+pub use crate::key_rings::ring::{group_epoch, retire_versions};
 pub use crate::keys::ciphers::Cipher;
 pub use crate::members::changes::INVITATION_LIFE_SECONDS;
 pub use crate::members::removal::{Removed, last_removed_named, removed_named};
