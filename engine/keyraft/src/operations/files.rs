@@ -1,9 +1,9 @@
-//! Writes credentials and backups. A file gets its name when it is complete, so that nobody finds half of one.
+//! Writes credentials. A file gets its name when it is complete, so that nobody finds half of one.
 
 use keyraft_client::staged_file::{StagedFile, sync_directory_of};
 use keyraft_custody::FileError;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use zeroize::Zeroizing;
@@ -48,35 +48,6 @@ pub fn prepare_folder(folder: &Path, reserved: &[&str]) -> Result<(), FileError>
             "use another directory for --out",
         )),
         None => Ok(()),
-    }
-}
-
-/// The file of a backup while it is written. It is deleted if it is dropped.
-pub struct BackupFile<'a> {
-    path: &'a Path,
-    file: StagedFile,
-}
-
-impl<'a> BackupFile<'a> {
-    /// Refuses a path that exists.
-    pub fn create(path: &'a Path) -> Result<Self, FileError> {
-        if path.exists() {
-            return Err(FileError::new(
-                format!("{} exists, and a backup never replaces a file", path.display()),
-                "use another name, for example with the date, or - for standard output",
-            ));
-        }
-        Ok(Self { path, file: StagedFile::new(path, 0o600).map_err(|e| io_error("writing", path, &e))? })
-    }
-
-    /// Adds bytes at its end.
-    pub fn append(&mut self, bytes: &[u8]) -> Result<(), FileError> {
-        self.file.file().write_all(bytes).map_err(|e| io_error("writing", self.path, &e))
-    }
-
-    /// Gives it its name, and waits until both are on disk.
-    pub fn finish(self) -> Result<(), FileError> {
-        self.file.create().map(drop).map_err(|e| io_error("writing", self.path, &e))
     }
 }
 

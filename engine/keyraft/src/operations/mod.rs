@@ -2,15 +2,15 @@
 //!
 //! Most of it is methods of [`Requests`], which stand in the folders of their topics.
 
-pub mod backups; // reads and records backups
 #[cfg(feature = "hsm-member")]
 pub mod ensure; // brings up a member
 #[cfg(feature = "hsm-member")]
-pub mod files; // writes credentials and backups
+pub mod files; // writes credentials
 
 #[cfg(feature = "hsm-member")]
 pub use crate::access::client_folder;
 pub use crate::access::records::{Records, quotas_of, roles_by_client};
+pub use crate::backups::Download;
 pub use crate::calls::{Call, Objects, Requests};
 pub use crate::group::status;
 pub use crate::key_rings::ring::{group_epoch, retire_versions};

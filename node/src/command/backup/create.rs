@@ -4,8 +4,7 @@ use super::file::{SummaryFields, backup_differences, describe_backup};
 use super::stream;
 use crate::command::prelude::*;
 use crate::command::streams;
-use keyraft::operations::backups::{Download, download};
-use keyraft::operations::files::BackupFile;
+use keyraft::operations::Download;
 use keyraft_protocol::LeftOutObject;
 use std::io::{self, Write};
 
@@ -28,16 +27,14 @@ pub(crate) async fn create_backup(
     let file = streams::out_file(Some(path));
     let (mut backup, doubt, place) = match file {
         Some(path) => {
-            let mut file = BackupFile::create(path)?;
-            let append = |bytes: &[u8]| file.append(bytes).map_err(CommandError::from);
-            let backup = download(client, is_remote, append).await?;
-            file.finish()?;
+            let backup = client.download_backup_to_file(is_remote, path, CommandError::from).await?;
             (backup, None, path.display().to_string())
         }
         None => {
             let failed = |error: io::Error| CommandError::io("writing the backup to standard output", &error);
             let mut output = stream::output()?;
-            let backup = download(client, is_remote, |bytes| output.write_all(bytes).map_err(failed)).await?;
+            let backup =
+                client.download_backup(is_remote, |bytes| output.write_all(bytes).map_err(failed)).await?;
             (backup, stream::finish(&output, client.limit).map_err(failed)?, "standard output".into())
         }
     };
