@@ -7,8 +7,19 @@ use keyraft_protocol::{ApiResult, ExpectedGroup, PeerAnswer, SecretBytes};
 use keyraft_state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// What a machine would do if no peer had a group.
+#[derive(Clone, Copy)]
+pub enum Intent<'a> {
+    /// The group is known to exist.
+    Wait,
+    Create(&'a ExpectedGroup),
+    /// It joins no group, because the operator expects the state of a backup.
+    Restore,
+}
+
 #[derive(Debug)]
 pub enum Decision {
+    /// Create the group, or restore it.
     Create,
     Join(SecretBytes, ServingRole),
     /// Ask again, for this reason.
@@ -17,17 +28,22 @@ pub enum Decision {
     Refused(String),
 }
 
-/// `new_group` is None if the group is known to exist.
 pub fn decide(
     own: &str,
     peers: &BTreeSet<String>,
-    new_group: Option<&ExpectedGroup>,
+    intent: Intent<'_>,
     answers: &BTreeMap<String, ApiResult<PeerAnswer>>,
 ) -> Decision {
     let unasked = peers.iter().filter(|peer| *peer != own && !answers.contains_key(*peer));
     let mut obstacles: Vec<String> = unasked.map(|peer| format!("{peer} has not answered")).collect();
     for (peer, answer) in answers {
         obstacles.push(match answer {
+            Ok(answer) if matches!(intent, Intent::Restore) && !matches!(answer, PeerAnswer::Empty { .. }) => {
+                return Decision::Refused(format!(
+                    "{peer} has a group, so nothing was restored. To join that group, omit --restore. To replace it, \
+                     stop all of its members, and move their files away"
+                ));
+            }
             Ok(PeerAnswer::Invited(invitation, role)) => return Decision::Join(invitation.clone(), *role),
             Ok(PeerAnswer::Refused(why)) => {
                 return Decision::Refused(format!("{peer} refuses this member: {why}"));
@@ -39,7 +55,10 @@ pub fn decide(
             Ok(PeerAnswer::Empty { peers: theirs, .. }) if theirs != peers => {
                 format!("{peer} has another list of peers")
             }
-            Ok(PeerAnswer::Empty { expects, .. }) if new_group.is_some() && expects.as_ref() != new_group => {
+            Ok(PeerAnswer::Empty { expects: None, .. }) if matches!(intent, Intent::Create(_)) => {
+                format!("{peer} may only join an existing group")
+            }
+            Ok(PeerAnswer::Empty { expects: Some(theirs), .. }) if matches!(intent, Intent::Create(own) if own != theirs) => {
                 format!("{peer} has another label, recovery key or locking")
             }
             Ok(PeerAnswer::Empty { .. }) => continue,
@@ -55,7 +74,9 @@ pub fn decide(
             Err(failure) => format!("{peer}: {}", failure.message),
         });
     }
-    obstacles.extend(new_group.is_none().then(|| "this machine may only join an existing group".into()));
+    obstacles.extend(
+        matches!(intent, Intent::Wait).then(|| "this machine may only join an existing group".into()),
+    );
     match peers.first().filter(|founder| *founder != own) {
         _ if !obstacles.is_empty() => Decision::Wait(obstacles.join("; ")),
         Some(founder) => Decision::Wait(format!("{founder} has to create the group")),
@@ -96,12 +117,35 @@ mod tests {
         Ok(PeerAnswer::Empty { address: address.into(), peers: set(peers), expects: Some(group(is_locked)) })
     }
 
+    fn only_joins(address: &str) -> ApiResult<PeerAnswer> {
+        Ok(PeerAnswer::Empty { address: address.into(), peers: set("abc"), expects: None })
+    }
+
+    #[test]
+    fn only_the_first_peer_restores_and_only_if_all_others_are_empty() {
+        let restore = |own, other: &str, third| {
+            let answers = BTreeMap::from([(other.into(), only_joins(other)), ("c".into(), third)]);
+            decide(own, &set("abc"), Intent::Restore, &answers)
+        };
+        assert!(matches!(restore("a", "b", empty("c", "abc", true)), Decision::Create));
+        assert!(matches!(restore("b", "a", only_joins("c")), Decision::Wait(_)));
+        let silent = Err(ApiError::new(FailureKind::Deadline, "silent"));
+        for third in [silent, only_joins("b"), empty("c", "abcd", false)] {
+            assert!(matches!(restore("a", "b", third.clone()), Decision::Wait(_)), "{third:?}");
+        }
+        for third in [PeerAnswer::IsRemoved(false), PeerAnswer::Later("it has no quorum".into())] {
+            assert!(matches!(restore("a", "b", Ok(third.clone())), Decision::Refused(_)), "{third:?}");
+        }
+    }
+
     #[test]
     fn only_the_first_peer_creates_and_only_if_all_others_are_empty_and_alike() {
         let creates = |own, other: &str, is_new: bool, third: Option<ApiResult<PeerAnswer>>| {
             let mut answers = BTreeMap::from([(other.into(), empty(other, "abc", false))]);
             answers.extend(third.map(|answer| ("c".into(), answer)));
-            matches!(decide(own, &set("abc"), is_new.then_some(&group(false)), &answers), Decision::Create)
+            let expected = group(false);
+            let intent = if is_new { Intent::Create(&expected) } else { Intent::Wait };
+            matches!(decide(own, &set("abc"), intent, &answers), Decision::Create)
         };
         assert!(creates("a", "b", true, Some(empty("c", "abc", false))));
         assert!(!creates("b", "a", true, Some(empty("c", "abc", false))));
@@ -111,6 +155,7 @@ mod tests {
             empty("b", "abc", false),
             empty("c", "abcd", false),
             empty("c", "abc", true),
+            only_joins("c"),
             Ok(PeerAnswer::Later("it has no quorum".into())),
             Ok(PeerAnswer::AskPrimary("d".into())),
             Err(ApiError::new(FailureKind::Deadline, "silent")),

@@ -4,11 +4,14 @@
 //! A silent peer may have a group, so it is waited for without a limit. The new group accepts no key, client or
 //! operator until all peers are its members. So a group that anybody has used is on all disks, and each of them prevents
 //! a second one. Everything else is an ordinary join, whose invitation the primary gives to a holder of the join secret.
+//!
+//! A backup takes the place of a new group under the same rule: the first peer restores it once all others have said that
+//! they are empty, and they then join. So a restore that is repeated after the loss of a disk finds the group, and stops.
 
 mod decision; // what follows from the answers of the peers (pure)
 mod exchange; // one request and its answer
 
-pub(crate) use decision::{Decision, decide, differing_setting};
+pub(crate) use decision::{Decision, Intent, decide, differing_setting};
 pub use exchange::ask;
 pub(crate) use exchange::{EmptyPeer, Responder};
 

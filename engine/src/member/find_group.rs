@@ -3,16 +3,18 @@
 use super::join::{join_through, reuse_or_create_tls_key};
 use super::{InitGroup, MemberConfig, StartError, data_dir};
 use crate::context::internal;
-use crate::formation::{Decision, EmptyPeer, Formation, Responder, ask, decide};
+use crate::formation::{Decision, EmptyPeer, Formation, Intent, Responder, ask, decide};
 use crate::pauses::Pauses;
 use crate::transport::{PeerNetwork, pki};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use keyraft_core::domain::ServingRole;
+use keyraft_core::domain::{ClusterEpoch, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_custody::admission::Invitation;
-use keyraft_protocol::{ApiError, Applicant, ExpectedGroup, FailureKind, PeerAnswer, PeerRequest};
+use keyraft_protocol::{
+    ApiError, Applicant, BackupSummary, ExpectedGroup, FailureKind, PeerAnswer, PeerRequest,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,16 +64,20 @@ pub fn find_group<'a>(
                 is_locked: group.locked,
             }),
         };
-        let is_new = group.is_some() && !formation.only_join && !data_dir::removed::exists(&config.dir)?;
+        let was_never_member = group.is_some() && !data_dir::removed::exists(&config.dir)?;
+        // A peer that only joins expects no new group, which prevents one, but allows a restore.
+        let expects = applicant.expects.clone().filter(|_| was_never_member && !formation.only_join);
+        let intent = expects.as_ref().map_or(Intent::Wait, Intent::Create);
         let (address, peers) = (config.advertise.clone(), formation.peers.clone());
-        let answer = PeerAnswer::Empty { address, peers, expects: applicant.expects.clone() };
+        let answer = PeerAnswer::Empty { address, peers, expects: expects.clone() };
         let empty = Arc::new(EmptyPeer(Responder::new(formation.secret.clone())?, answer));
         let (mut pauses, mut refusals) = (Pauses::new(ROUND_PAUSE, JOIN_PAUSE_MAX), 0);
         loop {
+            let request = PeerRequest::Invite(applicant.clone());
             // The port closes before the join begins, so this machine never says that it is empty while it joins.
             let invited = tokio::select! {
-                invited = wait_for_invitation(&config.advertise, formation, &applicant, is_new, network) => invited?,
-                source = network.listen(config.listen, empty.clone()), if is_new => {
+                invited = ask_until_decided(&config.advertise, formation, &request, intent, network) => invited?,
+                source = network.listen(config.listen, empty.clone()), if was_never_member => {
                     return Err(StartError::Listen { address: config.listen.to_string(), source });
                 }
             };
@@ -93,15 +99,26 @@ pub fn find_group<'a>(
     })
 }
 
-/// None if this machine has to create the group.
-async fn wait_for_invitation(
+/// Asks the peers until this machine may restore this backup for them. An error if one of them has a group.
+pub async fn wait_until_peers_are_empty(
+    config: &MemberConfig,
+    formation: &Formation,
+    backup: BackupSummary,
+    network: &dyn PeerNetwork,
+) -> Result<(), StartError> {
+    // Any answer shows whether a peer has a group. Unlike an application, this question changes nothing there.
+    let request = PeerRequest::IsRemoved(backup.group, ClusterEpoch(0), backup.member);
+    ask_until_decided(&config.advertise, formation, &request, Intent::Restore, network).await.map(drop)
+}
+
+/// An invitation, or None if this machine has to create or restore the group.
+async fn ask_until_decided(
     own: &str,
     formation: &Formation,
-    applicant: &Applicant,
-    is_new: bool,
+    request: &PeerRequest,
+    intent: Intent<'_>,
     network: &dyn PeerNetwork,
 ) -> Result<Option<(Invitation, ServingRole)>, StartError> {
-    let request = &PeerRequest::Invite(applicant.clone());
     let (mut primary, mut logged) = (None, (Instant::now(), String::new()));
     loop {
         // The primary may be a member that this list does not have yet.
@@ -119,15 +136,15 @@ async fn wait_for_invitation(
             }
             answers.insert(peer, answer);
         }
-        let decision =
-            match decide(own, &formation.peers, applicant.expects.as_ref().filter(|_| is_new), &answers) {
-                Decision::Create
-                    if formation.creation_request.as_ref().is_some_and(|file| !file.exists()) =>
-                {
-                    Decision::Wait(NOT_REQUESTED.into())
-                }
-                decision => decision,
-            };
+        let decision = match decide(own, &formation.peers, intent, &answers) {
+            Decision::Create
+                if matches!(intent, Intent::Create(_))
+                    && formation.creation_request.as_ref().is_some_and(|file| !file.exists()) =>
+            {
+                Decision::Wait(NOT_REQUESTED.into())
+            }
+            decision => decision,
+        };
         match decision {
             Decision::Create => return Ok(None),
             Decision::Join(text, role) => {

@@ -25,7 +25,7 @@ pub struct Setup {
     #[arg(long, env = "KEYRAFT_JOIN", value_name = "FILE")]
     pub join: Option<StreamPath>,
     /// Restore a group from this backup, with this machine as its first member. Needs --recovery-key. Stop all old
-    /// members first
+    /// members first. With --peers, only for the first peer, which waits until all others run and are empty
     #[arg(long, env = "KEYRAFT_RESTORE", value_name = "FILE")]
     pub restore: Option<PathBuf>,
     /// Form a group with these machines, or join the group that they have. Give all of them the same list, separated by

@@ -51,9 +51,10 @@ enum RequestedOrigin {
     /// This machine has had a group, so it only joins that of its peers.
     Rejoin,
     Invitation(Secret),
+    /// Only when all peers are empty, if the configuration has any.
     Backup {
         recovery_key: PrivateKey,
-        accept_token: Option<String>,
+        accepted_tokens: Vec<String>,
     },
 }
 
@@ -68,7 +69,7 @@ pub(super) fn create(
     plan: &Plan,
     creation_request: Option<PathBuf>,
 ) -> Result<()> {
-    let (has_peers, mut input) = (plan.mode().has_peers(), Stdio::null());
+    let (has_peers, mut input) = (plan.waits_for_peers(), Stdio::null());
     let origin = match &plan.group {
         Group::New { label, so_pin, recovery_key, lock } => {
             eprintln!("{}", if has_peers { "looking for the peers" } else { "creating the group" });
@@ -86,7 +87,7 @@ pub(super) fn create(
             let text = invitation.to_text().map_err(|error| CommandError::usage(error, ""))?;
             RequestedOrigin::Invitation(text.as_str().to_owned().into())
         }
-        Group::Restored { backup, recovery_key, accept_token } => {
+        Group::Restored { backup, recovery_key, accepted_tokens } => {
             eprintln!("restoring the group");
             input = File::open(backup).map_err(|e| files::file_error("opening", backup, &e))?.into();
             let recovery_key = match recovery_key {
@@ -95,7 +96,7 @@ pub(super) fn create(
                     PrivateKey::Token { uri: key.text.clone().into(), pin: key.pin.clone() }
                 }
             };
-            RequestedOrigin::Backup { recovery_key, accept_token: accept_token.clone() }
+            RequestedOrigin::Backup { recovery_key, accepted_tokens: accepted_tokens.clone() }
         }
     };
     let token_so_pin =
@@ -219,7 +220,7 @@ impl RequestedOrigin {
             Self::Invitation(text) => {
                 Origin::Invitation(Invitation::parse(&text).map_err(CommandError::unexpected)?)
             }
-            Self::Backup { recovery_key, accept_token } => {
+            Self::Backup { recovery_key, accepted_tokens } => {
                 let key = match recovery_key {
                     PrivateKey::Pkcs8(key) => PrivateKeySource::Pkcs8(key).open()?,
                     PrivateKey::Token { uri, pin } => {
@@ -232,8 +233,9 @@ impl RequestedOrigin {
                 let file = file.map_err(|e| CommandError::io("reading the backup", &e))?;
                 let backup = VerifiedBackup::open(file.into(), key)
                     // `setup` has refused an unconfirmed backup that was not accepted.
-                    .and_then(|backup| backup.accepting(accept_token.as_slice()).accepting_unconfirmed(true));
-                Origin::Backup(Box::new(backup.map_err(|error| CommandError::refused(error, ""))?))
+                    .and_then(|backup| backup.accepting(&accepted_tokens).accepting_unconfirmed(true));
+                let backup = backup.map_err(|error| CommandError::refused(error, ""))?;
+                Origin::Backup(Box::new(backup), config.read_formation()?)
             }
         })
     }

@@ -210,7 +210,7 @@ fn complete(
     runtime: &Runtime,
 ) -> Result<u8> {
     let config = Config::load(&installation.config)?;
-    if mode.is_some_and(Mode::has_peers) {
+    if mode.is_some() {
         creation_request::remove(&installation.config)?;
     }
     // A service must not be reported as started before its client exists, so it gets a new process after that. Peers

@@ -43,7 +43,7 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
             return Err(CommandError::usage("setup has to create a group or join one", help));
         }
     };
-    if Mode::requested(&options)? == Some(Mode::Peers) {
+    if !options.peers.is_empty() && invitation.is_none() {
         check_peer_options(&options, installation)?;
     }
     let (config, recorded) = config_text(&options, invitation.as_ref(), installation)?;
@@ -63,7 +63,7 @@ pub(super) fn read_plan(options: &Setup, installation: &Installation) -> Result<
             domain_secret.or_else(|| join_key.as_ref().map(JoinSecret::default_domain_secret));
         let user_pin = user_pin.or_else(|| join_key.as_ref().map(JoinSecret::default_user_pin));
         let (group, user_pin) = if let Some(backup) = &options.restore {
-            (restore::verify(&options, backup)?, user_pin)
+            (restore::verify(&options, backup, &parsed, lock)?, user_pin)
         } else {
             let label = options.label.clone().unwrap_or_else(|| DEFAULT_NAME.into());
             let so_pin =
@@ -160,32 +160,33 @@ fn check_join_options(options: &Setup) -> Result<()> {
 
 /// Refuses what would differ between the peers, or would let them wait for ever.
 fn check_peer_options(options: &Setup, installation: &Installation) -> Result<()> {
-    let (what, help) = if options.recovery_key.is_empty() && !options.no_recovery_key {
-        (
-            "--peers needs the public --recovery-key, so that no member ever has the private one",
-            "run 'keyraft recovery-key create --out DIR' on another machine, and bring recovery.pem here",
-        )
-    } else if options.domain_secret_file.is_some() && options.group_pin_file.is_none() {
-        (
-            "with --peers, --domain-secret-file needs --group-pin-file",
-            "give both, or neither to derive them from the join secret",
-        )
-    } else if !installation.uses_systemd && !options.serve {
-        (
-            "without systemd, --peers needs --serve, because the member must keep running for its peers",
-            "add --serve",
-        )
-    } else {
-        return Ok(());
-    };
+    let (what, help) =
+        if options.recovery_key.is_empty() && !options.no_recovery_key && options.restore.is_none() {
+            (
+                "--peers needs the public --recovery-key, so that no member ever has the private one",
+                "run 'keyraft recovery-key create --out DIR' on another machine, and bring recovery.pem here",
+            )
+        } else if options.domain_secret_file.is_some() && options.group_pin_file.is_none() {
+            (
+                "with --peers, --domain-secret-file needs --group-pin-file",
+                "give both, or neither to derive them from the join secret",
+            )
+        } else if !installation.uses_systemd && !options.serve {
+            (
+                "without systemd, --peers needs --serve, because the member must keep running for its peers",
+                "add --serve",
+            )
+        } else {
+            return Ok(());
+        };
     Err(CommandError::usage(what, help))
 }
 
 fn lock(options: &Setup, joins: bool, config: &Config) -> Result<InitLock> {
     let lock = InitLock { locked: options.locked, accept_token: options.accept_token.clone() };
-    let (what, help) = if !lock.locked && (lock.accept_token.is_none() || options.restore.is_some()) {
+    let (what, help) = if options.restore.is_some() || !lock.locked && lock.accept_token.is_none() {
         return Ok(lock);
-    } else if joins || options.restore.is_some() {
+    } else if joins {
         (
             "only the group itself decides that it is locked, and which tokens may join it",
             "omit --locked. For --accept-token, run 'keyraft token accept NAME' on a member",

@@ -43,11 +43,6 @@ impl Mode {
                 "--new-group and --peers exclude each other",
                 "omit --new-group: the peers create a group if none of them has one",
             )),
-            // Repeated after the loss of the disk, it would restore a second group beside the first.
-            (_, true, ..) if !options.peers.is_empty() => Err(CommandError::usage(
-                "--restore and --peers exclude each other",
-                "restore the group first, then run 'keyraft setup' again with --peers",
-            )),
             (true, false, false, false) => Ok(Some(Self::NewGroup)),
             (false, true, false, false) => Ok(Some(Self::Restore)),
             (false, false, true, false) | (false, false, false, true) => Ok(Some(Self::Join)),
@@ -93,7 +88,7 @@ pub(super) struct Plan {
 pub(super) enum Group {
     New { label: String, so_pin: Zeroizing<String>, recovery_key: Option<RecoveryKey>, lock: InitLock },
     Existing(Invitation),
-    Restored { backup: PathBuf, recovery_key: PrivateKeySource, accept_token: Option<String> },
+    Restored { backup: PathBuf, recovery_key: PrivateKeySource, accepted_tokens: Vec<String> },
 }
 
 /// A recovery key in PEM.
@@ -118,6 +113,11 @@ impl Plan {
             Group::Existing(_) => Mode::Join,
             Group::Restored { .. } => Mode::Restore,
         }
+    }
+
+    /// True if the member cannot be created before its peers have answered.
+    pub fn waits_for_peers(&self) -> bool {
+        self.join_secret.is_some() && self.mode() != Mode::Join
     }
 }
 

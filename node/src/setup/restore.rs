@@ -12,6 +12,7 @@ use super::plan::Group;
 use crate::command::approval::sign_with_recovery_key;
 use crate::command::backup::file::{describe_backup, verify_with};
 use crate::command::client::add::certify_client;
+use crate::command::install::init::InitLock;
 use crate::command::operator::replace_operator;
 use crate::command::prelude::*;
 use crate::files::text_file::Access;
@@ -19,27 +20,45 @@ use crate::recovery_key::PrivateKeySource;
 use crate::secret::shell_quote;
 use crate::serve::client_folder::committed_topology;
 use keyraft_client::operator_folder::KEY;
+use keyraft_core::domain::machine_client::owner;
 use keyraft_core::domain::{ApplicationName, ApprovalId, Certification, GuardedAction, Principal};
 
 /// How long setup waits for the restored group to replace its CA.
 const NEW_AUTHORITY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Reads the whole backup with the recovery key. Changes nothing.
-pub(super) fn verify(options: &Setup, file: &Path) -> Result<Group> {
-    if options.label.is_some() || options.no_recovery_key || options.recovery_key_out.is_some() {
-        let what = "a restored group keeps its label and its recovery key";
-        return Err(CommandError::usage(what, "omit --label, --recovery-key-out and --no-recovery-key"));
+/// Reads the whole backup with the recovery key. Changes nothing. The options that have formed the group may stay in the
+/// command, because they describe the backup too.
+pub(super) fn verify(options: &Setup, file: &Path, config: &Config, lock: InitLock) -> Result<Group> {
+    let keeps_settings = || {
+        let what = "a restored group keeps its label, its recovery key and its locking";
+        CommandError::usage(what, "omit --label, --locked, --recovery-key-out and --no-recovery-key")
+    };
+    if options.no_recovery_key || options.recovery_key_out.is_some() {
+        return Err(keeps_settings());
     }
     if options.recovery_key.is_empty() {
         let what = "only the private recovery key decrypts a backup";
         return Err(CommandError::usage(what, "add --recovery-key FILE"));
     }
+    let first = config.formation.as_ref().and_then(|formation| formation.peers.first());
+    if let Some(first) = first.filter(|first| **first != config.member.advertise) {
+        let help = format!("run this at {first}. Here, omit --restore, and give the public --recovery-key");
+        return Err(CommandError::refused("only the first peer restores a group", help));
+    }
     let recovery_key = PrivateKeySource::read(&options.recovery_key)?;
     let verified = verify_with(file, recovery_key.open()?)?
         .accepting_unconfirmed(options.accept_unconfirmed)
         .map_err(|error| CommandError::refused(error, ""))?;
+    let (state, label) = (verified.state(), options.label.as_ref());
+    if label.is_some_and(|label| state.group().is_none_or(|group| group.label != *label))
+        || lock.locked && !state.is_locked()
+    {
+        return Err(keeps_settings());
+    }
     eprintln!("the backup is intact: {}", describe_backup(&verified.summary()));
-    Ok(Group::Restored { backup: file.into(), recovery_key, accept_token: options.accept_token.clone() })
+    let accepted_tokens =
+        if first.is_some() { lock.accepted_names(config)? } else { Vec::from_iter(lock.accept_token) };
+    Ok(Group::Restored { backup: file.into(), recovery_key, accepted_tokens })
 }
 
 /// Writes a folder for each client and operator that has none from an earlier attempt. That of the client `own` is for
@@ -56,8 +75,12 @@ pub(super) async fn write_folders(
         files::create_dir(&all, Access { mode: 0o700, ..Access::PUBLIC })
             .map(|()| all.join(format!("{kind}-{name}")))
     };
-    for row in client.request(typed::clients()).await? {
-        if row.name != *own && client.is_kmip_client(&row.name).await? {
+    let (clients, status) = (client.request(typed::clients()).await?, client.status().await?);
+    let peers = Vec::from_iter(status.members.iter().filter(|row| row.member != status.answered_by));
+    for row in clients {
+        // A peer that has joined meanwhile has a new client, which needs no second key.
+        let is_of_peer = peers.iter().any(|peer| owner(&row.name, &peer.name) == Some(peer.member));
+        if row.name != *own && (is_of_peer || client.is_kmip_client(&row.name).await?) {
             continue;
         }
         let out = if row.name == *own { installation.staged_client() } else { folder("client", &row.name)? };

@@ -170,6 +170,51 @@ fn single_peer_forms_a_group() {
 }
 
 #[test]
+fn options_that_form_a_group_restore_it_once() {
+    let (mut old, mut peers) = (Member::bare(), Peers::new(3));
+    old.set_up_new_group(ports::free_port(), "--label shop", "");
+    old.json("key create ec:p256 --label kept");
+    old.json("backup create in/keys.backup");
+    assert_eq!(old.stop(), Some(0));
+    let start = |peers: &mut Peers, at: usize, options: &str| {
+        for name in ["in/keys.backup", "in/recovery.key", "in/recovery.pem"] {
+            fs::copy(old.path(name), peers.machines[at].path(name)).expect("copies");
+        }
+        private(&peers.machines[at].path("in/pin"), &old.text_of("user-pin"));
+        peers.start(at, &format!("--label shop --group-pin-file in/pin --rejoin --only-join {options}"));
+    };
+    let restore = "--restore in/keys.backup --recovery-key in/recovery.key";
+    let expect_refusal = |peers: &mut Peers, at: usize, text: &str| {
+        start(peers, at, restore);
+        peers.expect_log(at, text);
+        assert_eq!(peers.machines[at].child.take().expect("ran").wait().expect("ends").code(), Some(4));
+        assert!(!peers.machines[at].path("data/identity").exists());
+    };
+
+    expect_refusal(&mut peers, 1, "only the first peer restores");
+    start(&mut peers, 0, restore);
+    start(&mut peers, 1, "--recovery-key in/recovery.pem");
+    peers.expect_log(0, &format!("waits for its peers: {}", peers.addresses[2]));
+    assert!(!peers.machines[0].path("data/identity").exists(), "a silent peer may have a group");
+    start(&mut peers, 2, "--recovery-key in/recovery.pem");
+    (0..3).for_each(|at| peers.expect_log(at, "is set up as"));
+    (0..3).for_each(|at| peers.sign_at(at));
+    assert!(!peers.machines[0].path("restored").exists(), "the peers' clients need no other keys");
+
+    peers.machines[0].stop();
+    start(&mut peers, 0, restore);
+    peers.expect_log(0, "the member exists");
+    peers.machines[1].wait_for_status(|status| status["members"][0]["answers"] == true);
+    peers.machines[0].stop();
+    peers.machines[0] = Peers::empty_machine();
+    expect_refusal(&mut peers, 0, "has a group, so nothing was restored");
+    assert_eq!(peers.machines[1].json("status")["members"].as_array().map(Vec::len), Some(3));
+    start(&mut peers, 0, "--recovery-key in/recovery.pem");
+    peers.expect_log(0, "is set up as m4");
+    peers.sign_at(0);
+}
+
+#[test]
 fn faulty_options_of_peers_write_nothing() {
     let (mut machine, port) = (Peers::empty_machine(), ports::free_port());
     private(&machine.path("in/short"), "too short");
@@ -179,7 +224,7 @@ fn faulty_options_of_peers_write_nothing() {
         (format!("{both} in/secret --serve"), 2, "needs the public --recovery-key"),
         (format!("{both} in/secret --no-recovery-key"), 2, "needs --serve"),
         (format!("{both} in/secret --new-group"), 2, "exclude each other"),
-        (format!("{both} in/secret --restore in/backup"), 2, "exclude each other"),
+        (format!("{both} in/secret --restore in/backup --serve"), 2, "only the private recovery key"),
         (
             format!("{both} in/secret --no-recovery-key --serve --group-pin-file in/pin"),
             2,

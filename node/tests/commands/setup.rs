@@ -100,6 +100,9 @@ fn setup_restores_partitions_and_clients_on_a_bare_machine() {
     fs::write(new.path("in/keys.backup"), backup).expect("writes");
     new.set_up(port, "--restore in/keys.backup", 2, "--recovery-key");
     new.set_up(port, &format!("{RESTORE} --new-group"), 2, "exclude each other");
+    for other in ["--label other", "--locked"] {
+        new.set_up(port, &format!("{RESTORE} {other}"), 2, "a restored group keeps");
+    }
     new.set_up(port, RESTORE, 0, "setup --join");
     assert_eq!(new.json("partition show ca"), ca);
     assert!(new.json("client show db") == db && !new.path("restored/client-db").exists());

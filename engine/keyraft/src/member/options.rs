@@ -311,7 +311,7 @@ impl MemberOptions {
         formation: Option<Formation>,
     ) -> Result<(Member, Ensured), Error> {
         let (token, timeout) = (self.new_token()?, self.call_timeout());
-        let is_alone = matches!(origin, Origin::NewGroup(_) | Origin::Backup(_));
+        let is_alone = matches!(origin, Origin::NewGroup(_) | Origin::Backup(..));
         let waits_for_peers = matches!(origin, Origin::Peers(..));
         let expects_recovery_key = !is_alone && self.recovery_key.is_some();
         let task = async move {

@@ -105,7 +105,8 @@ impl MemberOptions {
             .accepting(&self.accepted_tokens)
             .accepting_unconfirmed(self.accepts_unconfirmed_backup)
             .map_err(|error| Error::Refused(error.to_string()))?;
-        let (member, ensured) = self.bring_up(config, Origin::Backup(Box::new(backup)), formation).await?;
+        let (member, ensured) =
+            self.bring_up(config, Origin::Backup(Box::new(backup), None), formation).await?;
         let report = ensured.restored.expect("the origin is a backup");
         let unsupported = report.unsupported.iter().map(|(object, why)| format!("object {object}: {why}"));
         let kept =

@@ -42,8 +42,8 @@ pub enum Origin {
     /// It joins the group of its peers, and waits for them without a limit. With the settings of a new group, it may create
     /// that if no peer has one.
     Peers(Formation, Option<InitGroup>),
-    /// It continues the group of a backup alone.
-    Backup(Box<VerifiedBackup>),
+    /// It continues the group of a backup alone. With peers, it first waits without a limit until all of them are empty.
+    Backup(Box<VerifiedBackup>, Option<Formation>),
 }
 
 /// The member that the data directory has.
@@ -102,7 +102,7 @@ pub async fn ensure_member(
         Origin::NewGroup(_) => was_interrupted(dir, false)?,
         Origin::Invitation(_) => was_interrupted(dir, true)?,
         Origin::Peers(formation, _) => keeps_member(dir, formation).await?,
-        Origin::Backup(_) => false,
+        Origin::Backup(..) => false,
     };
     if !existed {
         prepare(settings, new_token, matches!(origin, Origin::Invitation(_) | Origin::Peers(..))).await?;
@@ -129,7 +129,11 @@ pub async fn ensure_member(
                     .expect("the creation does not panic")?;
             }
         }
-        Origin::Backup(backup) => {
+        Origin::Backup(backup, formation) => {
+            if let Some(formation) = formation {
+                let summary = backup.summary();
+                member::wait_until_peers_are_empty(settings, &formation, summary, &Pinned).await?;
+            }
             let storage = storage_call(Storage::open, dir).await?;
             restored = Some(backup.restore(settings, storage.log, storage.store).await?);
         }

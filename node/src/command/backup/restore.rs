@@ -23,7 +23,8 @@ pub(super) fn restore_group(
         .accepting_unconfirmed(options.accept_unconfirmed)
         .map_err(|error| CommandError::refused(error, ""))?;
     let recovery_keys = list_recovery_keys(&backup.state().recovery_keys(), "and");
-    let ensured = bring_up(global, member.ok_or_else(secrets_not_read)?, Origin::Backup(Box::new(backup)))?;
+    let ensured =
+        bring_up(global, member.ok_or_else(secrets_not_read)?, Origin::Backup(Box::new(backup), None))?;
     let report = ensured.restored.expect("the origin is a backup");
     engine::clear_attempt(config)?;
     warn_of_unsupported(&report);

@@ -55,7 +55,7 @@ impl Action for Join {
 pub(crate) fn bring_up(global: &Global, member: NewMember, origin: Origin) -> Result<Ensured> {
     match origin {
         Origin::Invitation(_) | Origin::Peers(..) => run_join(global, member.ensure(origin)),
-        Origin::NewGroup(_) | Origin::Backup(_) => runtime(true)?.block_on(member.ensure(origin)),
+        Origin::NewGroup(_) | Origin::Backup(..) => runtime(true)?.block_on(member.ensure(origin)),
     }
 }
 
