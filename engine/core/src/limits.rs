@@ -1,37 +1,11 @@
 //! The limits that several files share: queues, retries, buffers, timeouts and counts. One that a single file uses
 //! belongs in that file.
 
-mod approvals;
-mod audit;
 mod availability;
-mod backup;
-mod dashboard;
-mod discovery;
-mod disk;
-mod files;
-mod history;
-mod kmip;
-mod partitions;
-mod rotation;
-mod scrub;
-mod streams;
-mod values;
+mod features;
 
-pub use approvals::*;
-pub use audit::*;
 pub use availability::*;
-pub use backup::*;
-pub use dashboard::*;
-pub use discovery::*;
-pub use disk::*;
-pub use files::*;
-pub use history::*;
-pub use kmip::*;
-pub use partitions::*;
-pub use rotation::*;
-pub use scrub::*;
-pub use streams::*;
-pub use values::*;
+pub use features::*;
 
 use std::time::Duration;
 

@@ -6,4 +6,3 @@ pub(crate) mod features; // what each feature level adds
 mod options; // the options of a group
 mod recovery; // what is encrypted to recovery keys
 pub(crate) mod release; // which releases work together
-mod variants; // the enums within log entries

@@ -1,13 +1,12 @@
 //! The names and values of the options, as commands read and show them.
 
-use super::audit::{AuditFull, AuditKeep};
-use super::login::LoginForChanges;
+use super::client::LoginForChanges;
+use super::group::AutoRecovery;
 use super::options::{
-    DirectChanges, Distribution, FipsMixed, GroupOption, IsolatedService, Options, PartialKeys, ServiceMode,
-    WeakKeys,
+    AuditFull, AuditKeep, DirectChanges, Distribution, FipsMixed, GroupOption, IsolatedService, Options,
+    PartialKeys, ServiceMode, WeakKeys,
 };
-use super::roles::AutoRecovery;
-use super::rotation::RotationInterval;
+use super::smk::RotationInterval;
 
 /// The value of an option, as commands show and accept it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]

@@ -1,11 +1,11 @@
 //! Changes to host configurations, to the applications that use them, and to the list of operators.
 
 use crate::domain::host_config::HostConfig;
-use crate::domain::host_config_edit::HostConfigEdit;
+use crate::domain::host_config::HostConfigEdit;
 use crate::domain::ids::MemberId;
-use crate::domain::login::{LoginMethod, Principal};
+use crate::domain::client::{LoginMethod, Principal};
 use crate::domain::name::{ApplicationName, Name};
-use crate::domain::quota::Resource;
+use crate::domain::client::Resource;
 use crate::domain::{
     ApprovalRule, ClientChange, ClientRole, Fingerprint, OperatorRole, OperatorScope, PartitionChange,
     Revocation, RuleScope,

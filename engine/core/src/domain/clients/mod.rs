@@ -5,15 +5,9 @@
 //! by one type, `ManagementChange`, so that one request carries, authorizes and records such a change, and the state
 //! machine applies it once.
 
-pub mod client; // the settings and certificates of clients
-pub mod host_config; // the servers that an application uses
-pub mod host_config_check; // limits of host configurations, and warnings
-pub mod host_config_edit; // changes to a host configuration
-pub mod login; // roles and users of a login
+pub mod client; // clients and operators, with their logins and quotas
+pub mod host_config; // the servers that an application uses, with edits and checks
 pub mod machine_client; // the client of a member's machine
 pub mod management; // changes to host configurations, bindings and operators
-pub mod operator; // the roles of operators
-pub mod origin; // who has added a client
 pub mod partition; // partitions, and the roles of their clients
-pub mod quota; // how much one client may use
 pub mod virtual_address; // IP addresses that move between members

@@ -1,15 +1,20 @@
-//! The encrypted form in which an object is replicated.
+//! Objects: their encrypted form, and what identifies a key and describes its life.
 
-use crate::domain::Fingerprint;
-use crate::domain::attribute::{AttributeType as A, AttributeValue as V, Attributes};
-use crate::domain::attribute_record::AttributeRecord;
-use crate::domain::ids::{Generation, ObjectId, Version};
-use crate::domain::key_types::KeyAlgorithm;
-use crate::domain::lock::LockedSmkId;
+use std::fmt;
+
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use zeroize::Zeroize;
+
+use crate::clock::UnixMillis;
+use crate::domain::attribute::AttributeRecord;
+use crate::domain::attribute::{AttributeType as A, AttributeValue as V, Attributes};
+use crate::domain::ids::{Generation, ObjectId, Version};
+use crate::domain::key_types::KeyAlgorithm;
+use crate::domain::smk::LockedSmkId;
+use crate::domain::{AttributeType, AttributeValue, Fingerprint, Name, ObjectClass};
+
+// The encrypted form in which an object is replicated.
 
 /// How a key is wrapped by the SMK. This is not a CKM_ constant, because vendors use different numbers for
 /// the same format. The order of the variants is the log format: add new ones at the end.
@@ -190,4 +195,168 @@ pub struct ForeignObject {
     pub handle: u64,
     /// SHA-256 of the attributes that identify it, such as its label and id.
     pub name: Fingerprint,
+}
+
+// The life cycle of a key (NIST SP 800-57, KMIP). PKCS#11 has no counterpart, so it is a vendor's attribute.
+
+/// What KMIP clients can still learn about a destroyed object. It is not encrypted, so it has no name. The order of the
+/// fields is the log format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tombstone {
+    pub class: ObjectClass,
+    /// True for an Opaque Object, which has the class of Secret Data.
+    pub is_opaque: bool,
+    /// True if its state was [`KeyState::Compromised`].
+    pub was_compromised: bool,
+    /// When the primary proposed the deletion.
+    pub at: UnixMillis,
+}
+
+/// The value of CKA_KEYRAFT_STATE: one byte, with the numbers of KMIP. It never decreases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display(rename_all = "kebab-case")]
+pub enum KeyState {
+    /// It cannot be used yet.
+    PreActive = 1,
+    /// Its usage attributes apply. This is the state of objects without the attribute.
+    Active = 2,
+    /// It only processes what it has protected before.
+    Deactivated = 3,
+    /// The same, and others may know it.
+    Compromised = 4,
+}
+
+impl KeyState {
+    /// The state of an object with these attributes.
+    pub fn of(attributes: &Attributes) -> Self {
+        attributes.get(&A::STATE).and_then(Self::of_value).unwrap_or(Self::Active)
+    }
+
+    /// None if it is not the value of a state.
+    pub fn of_value(value: &V) -> Option<Self> {
+        let all = [Self::PreActive, Self::Active, Self::Deactivated, Self::Compromised];
+        all.into_iter().find(|state| state.value() == *value)
+    }
+
+    /// Its attribute value.
+    pub fn value(self) -> V {
+        V::Bytes(vec![self as u8])
+    }
+
+    /// True if an object with these attributes may get this state. A revocation is as final as a deletion, so it needs
+    /// CKA_DESTROYABLE.
+    pub fn can_follow(self, attributes: &Attributes) -> bool {
+        let is_protected = attributes.get(&A::DESTROYABLE) == Some(&V::Bool(false));
+        let current = Self::of(attributes);
+        self == current || self > current && (self == Self::Active || !is_protected)
+    }
+
+    /// True if a key in this state may be used as this usage attribute says.
+    pub fn permits(self, usage: A) -> bool {
+        match self {
+            Self::PreActive => false,
+            Self::Active => true,
+            Self::Deactivated | Self::Compromised => {
+                matches!(usage, A::DECRYPT | A::VERIFY | A::VERIFY_RECOVER | A::UNWRAP | A::DECAPSULATE)
+            }
+        }
+    }
+}
+
+// What identifies a key itself, whatever its id, its attributes, its wrapping and its group are.
+
+/// The fingerprint of an object. The order of the variants is the wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyFingerprint {
+    /// It tells nothing that the object's other attributes do not tell.
+    Public(Fingerprint),
+    /// That of a secret which a person may have chosen. It confirms a correct guess, as any MAC under the secret does.
+    ConfirmsGuess(Fingerprint),
+    /// There is none.
+    Absent(NoFingerprint),
+}
+
+impl KeyFingerprint {
+    /// The fingerprint itself.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub fn value(&self) -> Result<Fingerprint, &NoFingerprint> {
+        match self {
+            Self::Public(value) | Self::ConfirmsGuess(value) => Ok(*value),
+            Self::Absent(reason) => Err(reason),
+        }
+    }
+}
+
+/// Why an object has no fingerprint. The order of the variants is the wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
+pub enum NoFingerprint {
+    /// Applications keep passwords in data objects.
+    #[display("it is a data object")]
+    Data,
+    /// Trying all values would find it.
+    #[display("the secret is so short that a fingerprint would reveal it")]
+    ShortSecret,
+    /// For example a certificate that has only a URL.
+    #[display("it contains neither a public key nor a value")]
+    NoValue,
+    /// See [`KeyFingerprint::ConfirmsGuess`].
+    #[display("it would let this operator test guesses of a secret that it may not read")]
+    Withheld,
+    /// It was deleted or moved after it was listed.
+    #[display("it is no longer in the partition")]
+    Gone,
+    /// Nothing returns it. It keeps the position of the next variant in the wire format.
+    #[display("the group is below feature level 8: upgrade all members")]
+    OlderGroup,
+    /// The token's error. Another token may succeed.
+    #[display("no token has computed it: {_0}")]
+    Token(String),
+}
+
+// How keys name the key ring that they are versions of. docs/reference/ciphertexts.md has the format.
+
+/// The CKA_ID of a ring's keys is this and its name, and their labels begin with that.
+pub const RING_ID_PREFIX: &str = "key-ring/";
+
+/// A version of a key ring. Later versions of a ring compare as greater.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RingVersion {
+    pub ring: Name,
+    /// Its number, from 1.
+    pub number: u32,
+    /// Tells it from a key that got the same number after a restore.
+    pub random: u64,
+}
+
+impl RingVersion {
+    /// None for any other object.
+    pub fn of(algorithm: Option<KeyAlgorithm>, attributes: &Attributes) -> Option<Self> {
+        let text = |attribute| match attributes.get(&attribute)? {
+            AttributeValue::Bytes(bytes) => str::from_utf8(bytes).ok(),
+            _ => None,
+        };
+        let version = Self::of_label(algorithm, text(AttributeType::LABEL)?)?;
+        (version.id() == text(AttributeType::ID)?).then_some(version)
+    }
+
+    /// The version that a key is if it also has the ring's CKA_ID. None unless [`Self::label`] returns exactly this label.
+    pub fn of_label(algorithm: Option<KeyAlgorithm>, label: &str) -> Option<Self> {
+        let (ring, rest) = label.strip_prefix(RING_ID_PREFIX)?.split_once("/v")?;
+        let (number, random) = rest.split_once('-')?;
+        let random = u64::from_str_radix(random, 16).ok()?;
+        let version = Self { ring: ring.parse().ok()?, number: number.parse().ok()?, random };
+        (matches!(algorithm, Some(KeyAlgorithm::Aes { .. })) && version.label() == label).then_some(version)
+    }
+
+    /// CKA_ID
+    pub fn id(&self) -> String {
+        format!("{RING_ID_PREFIX}{}", self.ring)
+    }
+
+    /// CKA_LABEL
+    pub fn label(&self) -> String {
+        format!("{}/v{}-{:016x}", self.id(), self.number, self.random)
+    }
 }

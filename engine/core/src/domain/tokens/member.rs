@@ -1,12 +1,11 @@
 //! Members, and the capabilities of their tokens.
 
-use crate::domain::Release;
-use crate::domain::cloning_domain::DomainId;
-use crate::domain::fips;
+use crate::domain::cloning::DomainId;
 use crate::domain::ids::Fingerprint;
 use crate::domain::key_types::KeyAlgorithm;
 use crate::domain::mechanism::{MechanismInfo, OaepFeature};
 use crate::domain::object::WrapAlgorithm;
+use crate::domain::{Release, fips};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -3,17 +3,11 @@
 
 mod curve; // the curves of ECDSA and ECDH
 mod hmac; // secrets for one HMAC
-mod ml_dsa; // ML-DSA
-mod ml_kem; // ML-KEM
-mod parameter_set; // what these types have in common
-mod slh_dsa; // SLH-DSA
+mod post_quantum; // ML-DSA, ML-KEM and SLH-DSA
 
 pub use curve::Curve;
 pub use hmac::HmacHash;
-pub use ml_dsa::MlDsa;
-pub use ml_kem::MlKem;
-pub use parameter_set::ParameterSet;
-pub use slh_dsa::SlhDsa;
+pub use post_quantum::{MlDsa, MlKem, ParameterSet, SlhDsa};
 
 use crate::domain::attribute::{AttributeType as A, AttributeValue as V, ObjectClass};
 use crate::limits::SECRET_MAX_BYTES;
