@@ -4,7 +4,7 @@
 //! The result is an order and not a single choice, because the failover needs the next member as soon as one fails.
 //! The cluster and the health of a member come first: those of the serving cluster precede the others, and suspected
 //! or ejected members come last. A policy only ranks the members that are equal in those respects, so no policy can
-//! send calls to a member that is down while another one serves. Each policy has its own file.
+//! send calls to a member that is down while another one serves.
 //!
 //! A client sees only its own calls. The default policy therefore compares two random members, so that many clients
 //! do not all choose the same one. A readmitted member gets a share that grows slowly, and a retry budget keeps
@@ -13,20 +13,16 @@
 mod budget; // limits retries
 mod burst; // keeps the calls of a single busy caller at one member
 mod clusters; // the cluster that serves
-mod fewest_calls; // the member with the fewest calls in progress
-mod least_busy; // the less busy of two random members
 mod peak_ewma; // estimates response times
-mod response_time; // in inverse proportion to response times
-mod round_robin; // in turn
+mod policies; // the ways to rank members that are otherwise equal
 #[cfg(test)]
 mod simulation; // tests policies with slow members and long calls
-mod source_affinity; // one member for each process
 
 pub use budget::RetryBudget;
 use burst::Burst;
 pub use clusters::{Clusters, required_members};
 use clusters::{Failback, Serving};
-pub use source_affinity::WeightedRoundRobin;
+pub use policies::WeightedRoundRobin;
 
 use crate::health::{Call, Class, HealthState, HealthTracker};
 use peak_ewma::{PeakEwma, median};
@@ -142,11 +138,11 @@ impl Balancer {
     /// One weight per member. A member with weight 0 is used only while no other one is healthy.
     pub fn new(ranking: Ranking, weights: Vec<u32>, clusters: Clusters) -> Self {
         let policy: Box<dyn Policy> = match ranking {
-            Ranking::LeastBusy => Box::new(least_busy::LeastBusy),
-            Ranking::RoundRobin => Box::<round_robin::RoundRobin>::default(),
-            Ranking::FewestCalls => Box::<fewest_calls::FewestCalls>::default(),
-            Ranking::ResponseTime => Box::new(response_time::Credits::new(weights.len())),
-            Ranking::SourceAffinity => Box::<source_affinity::Affinity>::default(),
+            Ranking::LeastBusy => Box::new(policies::LeastBusy),
+            Ranking::RoundRobin => Box::<policies::RoundRobin>::default(),
+            Ranking::FewestCalls => Box::<policies::FewestCalls>::default(),
+            Ranking::ResponseTime => Box::new(policies::Credits::new(weights.len())),
+            Ranking::SourceAffinity => Box::<policies::Affinity>::default(),
         };
         let loads = vec![<[Load; Class::COUNT]>::default(); weights.len()];
         Self {

@@ -13,7 +13,6 @@ mod queue; // hands those connections out
 mod remote; // TLS with a client certificate
 mod socket; // a descriptor that the application may close
 mod sockets; // the failover's `Io` over these connections
-mod wait; // timeouts
 
 pub use connector::{Connector, Resolver, look_up};
 pub use pending_connect::PendingConnect;
@@ -32,14 +31,13 @@ use keyraft_protocol::frames::spin::Spinning;
 use keyraft_protocol::{Answer, ApiError, Channel, ClientRequest, FailureKind, Hello, Request, Response};
 use remote::TlsStream;
 use rustix::net::SocketAddrUnix;
-use socket::Socket;
+use socket::{DeadlineStream, Deadlines, Socket};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
-use wait::{DeadlineStream, Deadlines};
 
 /// A connection that has just brought an answer is not tested before the next call. A member that ends within this time
 /// counts as lost during that call, as it would a moment later.

@@ -3,8 +3,7 @@
 
 use super::connector::share;
 use super::remote::{Handshake, TlsStream};
-use super::socket::Socket;
-use super::wait::Deadlines;
+use super::socket::{Deadlines, Socket};
 use super::{Connection, Credentials, Stream, handshake_deadlines};
 use crate::CallError;
 use keyraft_core::clock::Clock;

@@ -3,7 +3,7 @@
 
 use super::connector::look_up;
 use super::queue::{ConnectionQueue, Turn};
-use super::wait::Deadlines;
+use super::socket::Deadlines;
 use super::{
     Connection, Connector, MemberAddress, PendingConnect, PendingRequest, Received, handshake_deadlines,
     run_blocking,

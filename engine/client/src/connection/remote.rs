@@ -3,8 +3,7 @@
 //! to the application.
 
 use super::Connector;
-use super::socket::Socket;
-use super::wait::{DeadlineStream, Deadlines};
+use super::socket::{DeadlineStream, Deadlines, Socket};
 use crate::tcp;
 use crate::tls::{self, OwnCertificate, Renewed};
 use crate::tls_pipe::{TlsPipe, TlsSession};

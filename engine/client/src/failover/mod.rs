@@ -12,11 +12,9 @@
 //! A request under which members were lost may have crashed them, so it goes to only a limited number. And an answer
 //! from a member without a quorum may be outdated, so the other members are asked before the caller gets it.
 
-mod error; // why a call has no answer
 mod hedge; // a second attempt while the first member is silent
 mod io; // how requests reach members
 mod member_selector; // selects members by load and health
-mod options; // the options of a client
 mod pending_call; // a call in progress
 mod primary; // finds the server that executes changes
 mod refresh; // follows the host configuration and the list of members
@@ -25,21 +23,25 @@ mod servers; // one attempt at each server
 mod tests;
 mod unconfirmed; // searches and reads that no primary has confirmed
 
-pub use error::GroupCallError;
 pub use io::{Attempt, AttemptEnd, AttemptResult, Hedge, Io};
-pub use options::ClientOptions;
 pub use pending_call::GroupCallResult;
 
-use crate::health::{CallClass, HealthState};
-use keyraft_core::clock::Clock;
-use keyraft_core::domain::MemberId;
-use keyraft_protocol::{Answer, ClientRequest, RetryAdvice, SlotAnswer, SlotCall};
-use parking_lot::Mutex;
-use pending_call::{PendingCall, UnconfirmedAnswer};
-use refresh::CurrentServers;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::MemberId;
+use keyraft_core::limits;
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, RetryAdvice, SlotAnswer, SlotCall};
+use parking_lot::Mutex;
+
+use crate::balance::{Clusters, Ranking};
+use crate::health::{CallClass, CallOutcome, HealthState, evaluate_error};
+use crate::topology::Subscription;
+use pending_call::{PendingCall, UnconfirmedAnswer};
+use refresh::CurrentServers;
 
 /// Pause if no member answers. It doubles up to the maximum below.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -222,6 +224,149 @@ impl<I: Io> GroupClient<I> {
             GroupCallError::Failed(failure) => failure.retry_advice() == RetryAdvice::Fail,
             GroupCallError::Unreachable => false,
             GroupCallError::TooLargeToRetry | GroupCallError::SuspectRequest(_) => true,
+        }
+    }
+}
+
+// The options of a client.
+
+/// How a client uses the members of its group.
+#[derive(Clone, Debug)]
+pub struct ClientOptions {
+    /// The total timeout of a call.
+    pub timeout: Duration,
+    /// How members are ranked.
+    pub ranking: Ranking,
+    /// The weight of each member. A member with weight 0 is used only while no other one is healthy.
+    pub weights: Vec<u32>,
+    /// The clusters of the members.
+    pub clusters: Clusters,
+    /// The maximum data in a call that is sent again after a member was lost, bytes.
+    pub replay_bytes_max: usize,
+    /// Lets a host configuration of the group replace the members and the options above.
+    pub subscription: Option<Subscription>,
+}
+
+impl ClientOptions {
+    /// The defaults for a group with this number of equal members.
+    pub fn new(members: usize, timeout: Duration) -> Self {
+        Self {
+            timeout,
+            ranking: Ranking::default(),
+            weights: vec![1; members],
+            clusters: Clusters::single(members),
+            replay_bytes_max: usize::MAX,
+            subscription: None,
+        }
+    }
+}
+
+// Why a call to a group has no answer.
+
+/// Why a call to a group has no answer.
+#[derive(Clone, Debug, derive_more::From)]
+pub enum GroupCallError {
+    /// A member returned an error.
+    #[from]
+    Failed(ApiError),
+    /// No member could be reached before the deadline.
+    Unreachable,
+    /// A member was lost during a call with too much data to be sent again.
+    TooLargeToRetry,
+    /// The maximum number of members was lost while processing this call, which may have crashed them.
+    /// Contains its mechanism.
+    SuspectRequest(Option<u64>),
+}
+
+impl fmt::Display for GroupCallError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed(failure) => failure.fmt(f),
+            Self::Unreachable => f.write_str("no member was reached in time"),
+            Self::TooLargeToRetry => f.write_str(
+                "a member was lost during a call with more data than replay_bytes_max allows to be sent \
+                 again",
+            ),
+            Self::SuspectRequest(mechanism) => {
+                let mechanism = mechanism
+                    .map_or_else(|| "no mechanism".into(), |number| format!("mechanism {number:#x}"));
+                write!(
+                    f,
+                    "{} members were lost during a call with {mechanism}, which may be the reason: it is \
+                     not tried at another one. See their logs for KR1608",
+                    limits::MEMBERS_LOST_PER_REQUEST
+                )
+            }
+        }
+    }
+}
+
+impl std::error::Error for GroupCallError {}
+
+impl GroupCallError {
+    /// True if the same call may succeed later: no member could execute it, and none refused it.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Self::Failed(failure) => failure.retry_advice() != RetryAdvice::Fail,
+            Self::Unreachable => true,
+            Self::TooLargeToRetry | Self::SuspectRequest(_) => false,
+        }
+    }
+
+    /// True if the member works, but does not use keys now.
+    pub fn is_not_serving(&self) -> bool {
+        let is_not_serving = |failure| evaluate_error(failure).0 == CallOutcome::NotServing;
+        !self.is_refusal() && matches!(self, Self::Failed(failure) if is_not_serving(failure))
+    }
+
+    /// True if the member reaches no quorum.
+    fn is_no_quorum(&self) -> bool {
+        matches!(self, Self::Failed(failure) if failure.kind == FailureKind::NoQuorum)
+    }
+
+    /// True if the member may well be able to answer, but has not done so in time.
+    fn is_busy(&self) -> bool {
+        matches!(self, Self::Failed(ApiError { kind: FailureKind::Busy | FailureKind::Deadline, .. }))
+    }
+
+    /// True if it only says that no result has arrived in time.
+    fn is_timeout(&self) -> bool {
+        matches!(self, Self::Unreachable | Self::Failed(ApiError { kind: FailureKind::Deadline, .. }))
+    }
+
+    /// True if this application has no grant for the partition.
+    pub fn is_not_granted(&self) -> bool {
+        matches!(self, Self::Failed(failure) if failure.ckr() == cryptoki_sys::CKR_TOKEN_NOT_PRESENT)
+    }
+
+    /// True if a member refuses this application.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Failed(failure) if failure.kind == FailureKind::Forbidden)
+    }
+
+    /// True if this error is more important than `last`. An answer takes precedence over silence. A refusal
+    /// is kept until a member that serves returns another error.
+    fn takes_precedence(&self, last: &Self) -> bool {
+        match self {
+            Self::Unreachable => false,
+            Self::Failed(failure) if last.is_refusal() => failure.retry_advice() == RetryAdvice::RetrySame,
+            Self::Failed(failure) if failure.kind == FailureKind::Forbidden => {
+                !matches!(last, Self::Failed(last) if last.retry_advice() == RetryAdvice::RetrySame)
+            }
+            Self::Failed(_) | Self::TooLargeToRetry | Self::SuspectRequest(_) => true,
+        }
+    }
+}
+
+/// For callers that need no other type of error.
+impl From<GroupCallError> for ApiError {
+    fn from(error: GroupCallError) -> Self {
+        match error {
+            GroupCallError::Failed(failure) => failure,
+            GroupCallError::Unreachable => Self::new(FailureKind::Deadline, error),
+            GroupCallError::TooLargeToRetry | GroupCallError::SuspectRequest(_) => {
+                Self::new(FailureKind::Suspect, error)
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A call to the group, with what is known about its attempts.
 
-use super::error::GroupCallError;
+use super::GroupCallError;
 use crate::health::{CallClass, LostMembers};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{LogIndex, UseKind};

@@ -1,11 +1,10 @@
 //! Keeps a client's servers, trusted members and certificate up to date. The caller that first sees a newer topology
 //! fetches it, while the others continue with the servers that they know.
 
-use super::error::GroupCallError;
 use super::io::Io;
-use super::options::ClientOptions;
 use super::pending_call::PendingCall;
 use super::servers::Servers;
+use super::{ClientOptions, GroupCallError};
 use crate::health::CallClass;
 use crate::topology::{Endpoint, ListedMembers, Routes, Subscription, verify};
 use arc_swap::ArcSwap;
@@ -14,8 +13,7 @@ use keyraft_core::limits;
 use keyraft_protocol::{Answer, ClientRequest, ListedState, Topology, TopologyHint, TopologyVersion};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Pause between the starts of two fetches of the topology, if the first brought nothing new.
 const TOPOLOGY_FETCH_INTERVAL: Duration = Duration::from_secs(2);

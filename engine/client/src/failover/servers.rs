@@ -1,10 +1,9 @@
 //! One round of a call: an attempt at each server of a fixed list, in the order of the load balancing.
 
-use super::error::GroupCallError;
 use super::io::{Attempt, AttemptEnd, AttemptResult, Hedge, Io};
 use super::member_selector::MemberSelector;
-use super::options::ClientOptions;
 use super::pending_call::{PendingCall, UnconfirmedAnswer};
+use super::{ClientOptions, GroupCallError};
 use crate::CallError;
 use crate::health::{Call, CallClass, CallOutcome, DEAD_AFTER, Probe, RetryDecision, evaluate_error};
 use crate::topology::{Endpoint, ListedMembers, Routes};

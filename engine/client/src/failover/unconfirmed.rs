@@ -1,7 +1,7 @@
 //! Searches and reads that no primary has confirmed. Their member may have missed acknowledged changes, so all others
 //! are asked, including those that were down a moment ago.
 
-use super::error::GroupCallError;
+use super::GroupCallError;
 use super::io::Io;
 use super::pending_call::{PendingCall, UnconfirmedAnswer};
 use super::servers::{NextStep, Servers};

@@ -1,7 +1,6 @@
 //! The health of all members of a group, as one client sees it.
 
-use super::member::{EjectionCause, MemberHealth};
-use super::outlier_detection::Times;
+use super::member::{EjectionCause, MemberHealth, Times};
 use super::{Call, CallOutcome, Class, HealthState, Probe};
 use keyraft_protocol::ListedState;
 use std::time::{Duration, Instant};

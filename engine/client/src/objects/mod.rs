@@ -5,27 +5,19 @@
 //! templates and mechanisms that a program would pass to the module, and sends the same requests. So members have one
 //! path for every interface, and a key does not show which one has created it.
 
-mod batch; // several objects at once
 pub mod ecdsa; // the formats of ECDSA signatures
-mod encapsulation; // ML-KEM
-mod encryption; // IVs that tokens generate
-mod key_copy; // copies between groups
-mod long_data; // MACs and AES-GCM in parts
 mod management; // what only operators do
 mod mechanism; // mechanisms by name
-mod new_names; // the names that operators may create
 pub mod pair; // which two keys form a pair
 mod partitions; // partitions, and protected and deleted objects
-mod slot_calls; // single functions of PKCS#11
+mod slot_calls; // single functions of PKCS#11, and the steps around them
 mod template; // the templates of new objects
 mod values; // values by name
 
-pub use crate::session::Found;
-pub use crate::session::SendRequest;
-pub use encapsulation::SharedSecret;
+pub use crate::session::{Found, SendRequest};
 pub use keyraft_protocol::ObjectRow;
-pub use long_data::StepSender;
 pub use mechanism::{NamedMechanism, Purpose};
+pub use slot_calls::{SharedSecret, StepSender};
 pub use template::{NewObject, of_public_key};
 pub use values::ValueError;
 

@@ -10,10 +10,9 @@
 mod deletions; // the objects that are known to be deleted (pure)
 mod login; // tickets, and PINs that wait for a member
 mod reply; // answers by their type
-mod unconfirmed; // answers of members that may be behind
 
+pub use deletions::key_names;
 pub use reply::{Found, Reply, UnexpectedAnswer};
-pub use unconfirmed::key_names;
 
 use crate::failover::GroupCallError;
 use crate::health::CallClass;

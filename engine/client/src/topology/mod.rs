@@ -7,10 +7,8 @@
 mod cache; // keeps the newest topology for later processes
 mod routes; // the servers and timeouts that follow from a topology (pure)
 mod signature; // signs and verifies topologies
-mod subscription; // what a client needs to follow its host configuration
 
 pub use cache::TopologyCache;
-pub use routes::{Endpoint, Overrides, ServerList};
+pub use routes::{ClientFiles, Endpoint, Overrides, ServerList, Subscription};
 pub(crate) use routes::{ListedMembers, Routes};
 pub use signature::{TopologyError, sign, verify};
-pub use subscription::{ClientFiles, Subscription};
