@@ -2,7 +2,7 @@
 //! that no lock is held during a call.
 
 use crate::mechanism::hash::Hasher;
-use crate::operation::multipart_message::MultipartMessage;
+use crate::operation::multipart::MultipartMessage;
 use crate::operation::{KeyedOperation, OperationKind};
 use crate::rv::{Result, Rv};
 use crate::slot::Slot;

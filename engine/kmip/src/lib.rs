@@ -63,13 +63,11 @@ mod session; // the requests of one connection
 mod slot; // how a connection reaches the virtual slot
 pub mod ttlv; // the encoding (pure)
 
-pub use attributes::digest::{add_digest, add_token_digest};
-pub use object::destroyed::tombstone;
-pub use object::{is_default_name, is_unique_name};
+pub use attributes::of_object::{add_digest, add_token_digest};
+pub use object::{is_default_name, is_unique_name, tombstone};
 pub use operation::OPERATION_COUNT;
 pub use operation::wrapping::keeps_wrapping;
-pub use search::index_entry::{IndexEntry, Term};
-pub use search::index_search::{IndexedObjects, search_index};
+pub use search::index_search::{IndexEntry, IndexedObjects, Term, search_index};
 pub use session::Session;
 pub use slot::{Settings, Slot};
 pub use ttlv::tag::Tag;

@@ -63,9 +63,8 @@ pub use checks::finding::{Finding, RefusedCall, Verdict};
 pub use device::creation::{finish_initialize, initialize, refuse_existing, unlock};
 pub use device::dialect::{Adaptation, DialectOverrides, OaepHash};
 pub use device::key_uri::KeyUri;
-pub use device::library::reconnect;
+pub use device::library::{ModuleSource, SlotChoice, reconnect};
 pub use device::slot::{identify, try_operations};
-pub use device::source::{ModuleSource, SlotChoice};
 #[cfg(feature = "test-hooks")]
 pub use device::tag::Tag;
 pub use embedded::pin_stretching::is_pin_stretched;

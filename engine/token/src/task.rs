@@ -5,7 +5,7 @@
 //! checks permissions: the caller has done that.
 
 use crate::device::session::Session;
-use crate::device::throwaway::Throwaway;
+use crate::device::temp_objects::Throwaway;
 use crate::token_state::TokenInner;
 use crate::workers::fair_share::Share;
 use crate::workers::watchdog::Work;

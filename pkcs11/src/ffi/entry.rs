@@ -1,13 +1,14 @@
 //! Turns a table of functions into entry points for C.
 
-use super::active::Active;
-use crate::module::Module;
-use crate::module::initialization;
-use crate::rv::{Result, Rv};
-use crate::session::Session;
-use cryptoki_sys::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+
+use cryptoki_sys::*;
+
+use crate::module::{self, Module, initialization};
+use crate::operation::OperationKind;
+use crate::rv::{Result, Rv};
+use crate::session::Session;
 
 /// Executes the body of a function, and converts its result into a CK_RV. A panic becomes CKR_GENERAL_ERROR.
 pub(super) fn catch_panic(work: impl FnOnce() -> Result<()>) -> CK_RV {
@@ -57,7 +58,7 @@ macro_rules! function {
     };
     ($name:ident [$session:ident: Session[$($active:ident $(($kind:ident))?),+], $($more:tt)*] $body:expr) => {
         function!(@ [$name with_operations
-            [$session, &[$(super::active::Active::$active $(($crate::operation::OperationKind::$kind))?),+],]
+            [$session, &[$(Active::$active $(($crate::operation::OperationKind::$kind))?),+],]
             [$session] [$session: CK_SESSION_HANDLE,] [] []] [$($more)*] $body);
     };
     ($name:ident [$module:ident: Module, $($more:tt)*] $body:expr) => {
@@ -213,4 +214,27 @@ macro_rules! functions {
     ($($name:ident($($arguments:tt)*) => $body:expr;)*) => {
         $(function!($name [$($arguments)*,] $body);)*
     };
+}
+
+// An error ends the operation that a function continues, even if its arguments could not be read (PKCS#11 v3.1
+// section 5.8.2 and the similar ones).
+
+/// What a function continues.
+#[derive(Clone, Copy)]
+pub(super) enum Active {
+    Digest,
+    Keyed(OperationKind),
+    /// A message of several parts. Its operation stays active for the next message.
+    Message(OperationKind),
+}
+
+impl Active {
+    /// Ends it, if it is active.
+    pub fn end(self, session: &Session) {
+        match self {
+            Self::Digest => session.cancel_digest(),
+            Self::Keyed(kind) => module::cancel(session, kind).unwrap_or_default(),
+            Self::Message(kind) => drop(session.take_multipart(kind)),
+        }
+    }
 }

@@ -3,7 +3,6 @@
 
 use super::functions::*;
 use super::input::BAD;
-use super::message_encryption::*;
 use crate::module::{info, initialization};
 use crate::rv::{Result, Rv};
 use cryptoki_sys::*;

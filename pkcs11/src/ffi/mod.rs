@@ -3,7 +3,6 @@
 
 #![allow(unsafe_code, reason = "the C interface of the module")]
 
-mod active; // the operations that an error ends
 mod host; // the caller's stack, its cancellation, and its forks
 #[macro_use]
 mod entry; // turns a table of functions into entry points
@@ -14,4 +13,3 @@ mod results; // writes results
 // The tables. They follow `entry`, which defines their macro.
 mod functions; // all functions that the other two tables lack
 mod general; // the general-purpose functions, and the lists of all functions
-mod message_encryption; // the functions that encrypt and decrypt messages

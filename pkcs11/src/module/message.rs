@@ -2,8 +2,8 @@
 //! parameters.
 
 use crate::module;
-pub(crate) use crate::operation::multipart_message::GcmParameters;
-use crate::operation::multipart_message::MultipartMessage;
+pub(crate) use crate::operation::multipart::GcmParameters;
+use crate::operation::multipart::MultipartMessage;
 use crate::operation::{KeyedOperation, OperationKind};
 use crate::output::{Output, OutputBuffer};
 use crate::rv::{Result, Rv};

@@ -6,15 +6,14 @@ pub(crate) mod cipher_stream; // multi-part encryption and decryption
 pub(crate) mod generated_iv; // IVs of AES-GCM that the application leaves to the token
 mod kind; // the kinds of operations
 pub(crate) mod member_stream; // long MACs and AES-GCM
-mod multipart;
-pub(crate) mod multipart_message; // messages in several parts
+pub(crate) mod multipart;
 pub(crate) mod precheck; // checks of mechanisms and keys before a request // the Update and Final functions
 
 pub(crate) use kind::OperationKind;
 
 use crate::mechanism;
 use crate::mechanism::hash::Hasher;
-use crate::mechanism::hash_and_sign::{HashAndSign, split_mechanism};
+use crate::mechanism::{HashAndSign, split_mechanism};
 use crate::output::{Output, OutputBuffer};
 use crate::rv::{Result, Rv};
 use crate::slot::Slot;

@@ -1,18 +1,20 @@
 //! The Update and Final functions of operations with a key.
 
+use std::sync::Arc;
+
+use cryptoki_sys::{CKR_DATA_LEN_RANGE, CKR_ENCRYPTED_DATA_LEN_RANGE, CKR_MECHANISM_PARAM_INVALID};
+use keyraft_client::domain::input_lengths::can_stream;
+use keyraft_client::domain::{CKM_KEYRAFT_AES_GCM, Parameters};
+use keyraft_client::limits;
+use keyraft_client::protocol::wipe;
+use zeroize::Zeroizing;
+
 use super::cipher_stream::{CipherStream, StreamPiece};
 use super::member_stream::MemberStream;
 use super::{CollectedData, KeyedOperation, OperationKind};
 use crate::output::{Output, OutputBuffer};
 use crate::rv::{Result, Rv};
 use crate::slot::Slot;
-use cryptoki_sys::{CKR_DATA_LEN_RANGE, CKR_ENCRYPTED_DATA_LEN_RANGE};
-use keyraft_client::domain::CKM_KEYRAFT_AES_GCM;
-use keyraft_client::domain::input_lengths::can_stream;
-use keyraft_client::limits;
-use keyraft_client::protocol::wipe;
-use std::sync::Arc;
-use zeroize::Zeroizing;
 
 impl KeyedOperation {
     /// Refuses more data than the module collects for one operation.
@@ -194,4 +196,39 @@ impl KeyedOperation {
         stream.advance(&piece.data, &output);
         Ok(output)
     }
+}
+
+// A message that an application encrypts, decrypts, signs or verifies in several parts.
+
+/// The parameters of one message in CK_GCM_MESSAGE_PARAMS.
+#[derive(Clone)]
+pub(crate) struct GcmParameters {
+    /// pIv
+    pub iv: Vec<u8>,
+    /// ulTagBits
+    pub tag_bits: u64,
+}
+
+impl GcmParameters {
+    /// The length of the tag.
+    pub fn tag_bytes(&self) -> Result<usize> {
+        match self.tag_bits {
+            bits @ (32 | 64 | 96 | 104 | 112 | 120 | 128) => Ok(usize::try_from(bits / 8).unwrap_or(16)),
+            _ => Err(Rv(CKR_MECHANISM_PARAM_INVALID)),
+        }
+    }
+
+    /// The parameters with the additional data of a message.
+    pub fn parameters(&self, aad: &[u8]) -> Parameters {
+        Parameters::Gcm { iv: self.iv.clone(), aad: aad.to_vec(), tag_bits: self.tag_bits }
+    }
+}
+
+/// A message that consists of several parts. They are collected until the last one.
+pub(crate) struct MultipartMessage {
+    pub kind: OperationKind,
+    /// For encryption: the parameters and the additional data.
+    pub gcm: Option<(GcmParameters, Vec<u8>)>,
+    /// The parts so far.
+    pub data: Zeroizing<Vec<u8>>,
 }

@@ -22,18 +22,16 @@
 
 mod delivery; // the secrets that an admitted member receives
 mod domain; // cloning domains
-mod domain_list; // the cloning domains of one member
 mod invitation; // the text that an operator copies to the new member
-mod join_secret; // the lasting secret of a group that forms itself
 mod joiner; // the joining member's side
 mod member; // the admitting member's side
 mod message; // the unencrypted messages
 
 pub use delivery::{GenerationSecrets, Secrets};
-pub use domain::{Domain, DomainKey, keyed_digest};
-pub use domain_list::{DomainList, DomainListError};
-pub use invitation::{Invitation, InvitationError, invite_proof, verify_invite_proof};
-pub use join_secret::{Binding, InvalidJoinSecret, JoinSecret};
+pub use domain::{Domain, DomainKey, DomainList, DomainListError, keyed_digest};
+pub use invitation::{
+    Binding, InvalidJoinSecret, Invitation, InvitationError, JoinSecret, invite_proof, verify_invite_proof,
+};
 pub use joiner::{ExpectChallenge, ExpectDelivery, JoinerHello};
 pub use member::{ExpectHello, ExpectProof, Proven};
 pub use message::{JoinerIdentity, MemberIdentity, Nonce};

@@ -21,12 +21,10 @@
 
 mod format; // the parts of the file
 mod reader; // reads and verifies a file
-mod signature; // checks a file without the recovery key
 #[cfg(test)]
 mod tests;
 mod writer; // produces the pages of a file
 
-pub use format::{BackupError, Header, Origin};
+pub use format::{BackupError, Header, Origin, Signer, check_signature};
 pub use reader::BackupReader;
-pub use signature::{Signer, check_signature};
 pub use writer::BackupWriter;

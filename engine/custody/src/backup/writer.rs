@@ -4,8 +4,9 @@
 //! store keeps its envelopes. Each envelope is opened first, so that a damaged store cannot give a backup that looks
 //! complete.
 
-use super::format::{BackupError, FileKey, Header, Manifest, Origin, PART_BYTES, write_frame};
-use super::signature::{Signer, message};
+use super::format::{
+    BackupError, FileKey, Header, Manifest, Origin, PART_BYTES, Signer, message, write_frame,
+};
 use crate::envelope::{self, EnvelopeKey};
 use keyraft_core::domain::{ContentKey, Envelope, Generation};
 use keyraft_core::{codec, limits};

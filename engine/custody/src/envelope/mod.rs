@@ -6,12 +6,10 @@
 //! or swap envelopes, the tokens would import a key as extractable, or under another key's name. Which version is the
 //! current one is said by the replicated state, so an envelope does not prevent a rollback of the whole store.
 
-mod key; // envelope keys
 mod seal; // encryption and decryption
 pub mod tags; // MACs of records in the store
 
-pub use key::EnvelopeKey;
-pub use seal::{open, open_bytes, seal, seal_bytes};
+pub use seal::{EnvelopeKey, open, open_bytes, seal, seal_bytes};
 
 use keyraft_core::codec::CodecError;
 

@@ -1,8 +1,6 @@
 //! The two encodings of attributes. KMIP 2 uses each attribute's own tag, and so does the rest of this crate. KMIP 1
 //! has pairs of a name and a value. Its custom attribute `x-owner` is the attribute `owner` of vendor `x` in KMIP 2.
 
-pub(crate) mod certificate_names; // the subject and the issuer as attributes (pure)
-pub(crate) mod digest; // the Digest attribute
 pub(crate) mod edit; // changes of attributes (pure)
 pub(crate) mod of_object; // an object's KMIP attributes (pure)
 pub(crate) mod table;

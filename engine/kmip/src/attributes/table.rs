@@ -1,12 +1,16 @@
 //! The attributes that this server knows: their types, their versions, and who sets them. [`keyraft_policy::key_dates`]
 //! enforces the dates of the life cycle.
 
-use super::certificate_names;
+use Access::{Initial, Lasting, Multiple, Server, Single};
+use x509_parser::asn1_rs::{self, BmpString};
+use x509_parser::certificate::X509CertificateParser;
+use x509_parser::nom::Parser;
+use x509_parser::x509::AttributeTypeAndValue;
+
 use crate::Tag;
 use crate::failure::{Reason, Result};
 use crate::message::Version;
 use crate::ttlv::Item;
-use Access::{Initial, Lasting, Multiple, Server, Single};
 
 /// What a client may do with an attribute.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,7 +90,7 @@ const ATTRIBUTES: &[(Tag, Type, Version, Access)] = &[
 
 fn row(tag: Tag) -> Option<&'static (Tag, Type, Version, Access)> {
     // All parts of a subject and an issuer share one row.
-    let tag = if certificate_names::is_part(tag) { Tag::CERTIFICATE_SUBJECT_CN } else { tag };
+    let tag = if is_part(tag) { Tag::CERTIFICATE_SUBJECT_CN } else { tag };
     ATTRIBUTES.iter().find(|(known, ..)| *known == tag)
 }
 
@@ -112,12 +116,62 @@ pub(crate) fn exists_in(tag: Tag, version: Version) -> bool {
 pub(crate) const DATE_TAGS: [Tag; 4] =
     [Tag::ACTIVATION_DATE, Tag::PROCESS_START_DATE, Tag::PROTECT_STOP_DATE, Tag::DEACTIVATION_DATE];
 
+// The parts of a certificate's subject and issuer as attributes, such as Certificate Subject CN.
+
+/// The OID of each part, with its tags for the subject and for the issuer.
+const PARTS: [(&str, [Tag; 2]); 12] = [
+    ("2.5.4.3", [Tag::CERTIFICATE_SUBJECT_CN, Tag::CERTIFICATE_ISSUER_CN]),
+    ("2.5.4.10", [Tag::CERTIFICATE_SUBJECT_O, Tag::CERTIFICATE_ISSUER_O]),
+    ("2.5.4.11", [Tag::CERTIFICATE_SUBJECT_OU, Tag::CERTIFICATE_ISSUER_OU]),
+    ("1.2.840.113549.1.9.1", [Tag::CERTIFICATE_SUBJECT_EMAIL, Tag::CERTIFICATE_ISSUER_EMAIL]),
+    ("2.5.4.6", [Tag::CERTIFICATE_SUBJECT_C, Tag::CERTIFICATE_ISSUER_C]),
+    ("2.5.4.8", [Tag::CERTIFICATE_SUBJECT_ST, Tag::CERTIFICATE_ISSUER_ST]),
+    ("2.5.4.7", [Tag::CERTIFICATE_SUBJECT_L, Tag::CERTIFICATE_ISSUER_L]),
+    ("0.9.2342.19200300.100.1.1", [Tag::CERTIFICATE_SUBJECT_UID, Tag::CERTIFICATE_ISSUER_UID]),
+    ("2.5.4.5", [Tag::CERTIFICATE_SUBJECT_SERIAL_NUMBER, Tag::CERTIFICATE_ISSUER_SERIAL_NUMBER]),
+    ("2.5.4.12", [Tag::CERTIFICATE_SUBJECT_TITLE, Tag::CERTIFICATE_ISSUER_TITLE]),
+    ("0.9.2342.19200300.100.1.25", [Tag::CERTIFICATE_SUBJECT_DC, Tag::CERTIFICATE_ISSUER_DC]),
+    ("2.5.4.46", [Tag::CERTIFICATE_SUBJECT_DN_QUALIFIER, Tag::CERTIFICATE_ISSUER_DN_QUALIFIER]),
+];
+
+pub(crate) fn is_part(tag: Tag) -> bool {
+    PARTS.iter().any(|(_, tags)| tags.contains(&tag))
+}
+
+/// A part that occurs several times has an instance for each.
+pub(crate) fn attributes(der: &[u8]) -> Vec<Item> {
+    let Ok((_, certificate)) = X509CertificateParser::new().with_deep_parse_extensions(false).parse(der)
+    else {
+        return Vec::new();
+    };
+    let mut items = Vec::new();
+    for (column, name) in [certificate.subject(), certificate.issuer()].into_iter().enumerate() {
+        items.extend(name.iter_attributes().filter_map(|part| {
+            let oid = part.attr_type().to_id_string();
+            let (_, tags) = PARTS.iter().find(|(known, _)| *known == oid)?;
+            Some(tags[column].text(&text(part)?))
+        }));
+    }
+    items
+}
+
+/// Older CAs write what is not ASCII as a BMPString, or as Latin-1 in a TeletexString.
+fn text(part: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let value = part.attr_value();
+    match value.tag() {
+        asn1_rs::Tag::BmpString => BmpString::try_from(value.clone()).ok().map(|text| text.string()),
+        asn1_rs::Tag::TeletexString => Some(value.data.iter().copied().map(char::from).collect()),
+        _ => part.as_str().ok().map(String::from),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::ttlv;
     use keyraft_core::domain::{AttributeType as A, KeyState};
     use keyraft_policy::key_dates::Dates;
+
+    use super::*;
+    use crate::ttlv;
 
     #[test]
     fn each_date_takes_effect_at_its_second_whatever_is_appended() {

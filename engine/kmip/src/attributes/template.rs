@@ -5,7 +5,7 @@ use super::table::{self, Access};
 use super::usage;
 use crate::Tag;
 use crate::failure::{Reason, Result, unsupported};
-use crate::object::{self, algorithm, key_material};
+use crate::object::{self, algorithm, key_block};
 use crate::slot::Settings;
 use crate::ttlv::Item;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ObjectClass};
@@ -73,7 +73,7 @@ fn add_initial(
 
         (Tag::CRYPTOGRAPHIC_LENGTH, Some(key)) => (algorithm::has_length(key, attribute.count()?), false),
         (Tag::KEY_FORMAT_TYPE, Some(key)) => {
-            (key_material::formats(class, Some(key)).contains(&attribute.enumeration()?), true)
+            (key_block::formats(class, Some(key)).contains(&attribute.enumeration()?), true)
         }
         (Tag::OBJECT_TYPE, _) => {
             (object::class_of_type(attribute)? == class || key.is_some_and(KeyAlgorithm::is_pair), false)

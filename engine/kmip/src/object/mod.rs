@@ -2,21 +2,22 @@
 //! CKA_KEYRAFT_STATE. All others are in CKA_KEYRAFT_KMIP_ATTRIBUTES, as a sequence of TTLV items.
 
 pub(crate) mod algorithm; // key types by their KMIP numbers (pure)
-pub(crate) mod destroyed;
 pub(crate) mod key_block; // the values of objects (pure)
-pub(crate) mod key_material; // the formats of keys (pure) // what remains of a destroyed object (pure)
 
-use crate::Tag;
-use crate::failure::{Reason, Result, unsupported};
-use crate::ttlv::{self, Item};
+use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyDefaults,
-    KeyState, ObjectClass, ObjectId,
+    KeyState, ObjectClass, ObjectId, Tombstone,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_dates::Dates;
 use keyraft_protocol::ObjectRow;
 use zeroize::Zeroize;
+
+use crate::Tag;
+use crate::failure::{Reason, Result, unsupported};
+use crate::message::Version;
+use crate::ttlv::{self, Item};
 
 /// The types of the Link to the public key and to the private key.
 pub(crate) const PAIR_LINKS: [u32; 2] = [0x102, 0x103];
@@ -192,4 +193,37 @@ pub(crate) fn read_type(object_type: &Item) -> Result<(ObjectClass, Tag)> {
     let number = object_type.enumeration()?;
     let found = OBJECT_TYPES.into_iter().find(|(_, known, _)| *known == number);
     found.map(|(class, _, tag)| (class, tag)).ok_or_else(|| unsupported(Tag::OBJECT_TYPE.name_of(number)))
+}
+
+// The attributes that remain of a destroyed object.
+
+/// The tombstone of an object that is destroyed at this time.
+pub fn tombstone(record: &AttributeRecord, at: UnixMillis) -> Tombstone {
+    Tombstone {
+        class: record.class,
+        is_opaque: Object::of_record(record).object_type() == Tag::OBJECT_TYPE.enumeration(OPAQUE_OBJECT),
+        was_compromised: KeyState::of(&record.attributes) == KeyState::Compromised,
+        at,
+    }
+}
+
+/// True if a request for the attributes with these names is answered for a destroyed object. A client may take a success
+/// as the sign that its key exists, so the answer has to show the destruction. Before KMIP 2.1, it has to be asked for.
+pub(crate) fn is_answered(names: &[String], version: Version) -> bool {
+    names.is_empty() && version > Version::V2_0
+        || [Tag::STATE, Tag::DESTROY_DATE].iter().any(|tag| names.contains(&tag.to_string()))
+}
+
+pub(crate) fn attributes(id: ObjectId, tombstone: Tombstone) -> Vec<Item> {
+    const DESTROYED: u32 = 5;
+    const DESTROYED_COMPROMISED: u32 = 6;
+    let Tombstone { class, is_opaque, was_compromised, at } = tombstone;
+    let date = (at.0 / 1000).cast_signed();
+    vec![
+        identifier_item(Tag::UNIQUE_IDENTIFIER, id),
+        if is_opaque { Tag::OBJECT_TYPE.enumeration(OPAQUE_OBJECT) } else { object_type(class) },
+        Tag::STATE.enumeration(if was_compromised { DESTROYED_COMPROMISED } else { DESTROYED }),
+        Tag::DESTROY_DATE.date(date),
+        Tag::LAST_CHANGE_DATE.date(date),
+    ]
 }

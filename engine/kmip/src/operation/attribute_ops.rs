@@ -3,10 +3,10 @@
 use crate::Tag;
 use crate::attributes::edit::Edit;
 use crate::attributes::table::exists_in;
-use crate::attributes::{self, GAP, Instance, certificate_names};
+use crate::attributes::{self, GAP, Instance, table};
 use crate::failure::{Failure, Reason, Result, name_in_use};
 use crate::message::Version;
-use crate::object::{Object, destroyed, identifier_item, link};
+use crate::object::{self, Object, identifier_item, link};
 use crate::operation::Call;
 use crate::slot::Settings;
 use crate::ttlv::{Item, Value};
@@ -36,7 +36,7 @@ fn breaks_pykmip(tag: Tag, version: Version) -> bool {
         | Tag::OPAQUE_DATA_TYPE => true,
         Tag::CERTIFICATE_TYPE => version == Version::V2_0,
         Tag::DIGEST => version == Version(1, 0),
-        _ => certificate_names::is_part(tag),
+        _ => table::is_part(tag),
     }
 }
 
@@ -64,8 +64,8 @@ impl Call<'_> {
     }
 
     fn attributes_if_destroyed(&self, id: ObjectId, failure: Failure, names: &[String]) -> Result<Vec<Item>> {
-        let tombstone = failure.tombstone.filter(|_| destroyed::is_answered(names, self.version));
-        let mut all = destroyed::attributes(id, tombstone.ok_or(failure)?);
+        let tombstone = failure.tombstone.filter(|_| object::is_answered(names, self.version));
+        let mut all = object::attributes(id, tombstone.ok_or(failure)?);
         if !names.is_empty() {
             keep_named(&mut all, names);
         }

@@ -1,19 +1,22 @@
 //! Encryption, signatures, hashes and random bytes. A use of a key is one call to the virtual slot, after the key's
 //! attributes were read.
 
-use crate::Tag;
-use crate::failure::{Reason, Result};
-use crate::mechanism::hash::Hash;
-use crate::mechanism::{self, BLOCK_BYTES, GCM_IV_BYTES, signature};
-use crate::message::Version;
-use crate::object::Object;
-use crate::operation::Call;
-use crate::ttlv::Item;
 use cryptoki_sys::{CKR_SIGNATURE_INVALID, CKR_SIGNATURE_LEN_RANGE};
 use keyraft_client::objects::ecdsa;
 use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism, UseKind};
 use keyraft_core::limits;
+use keyraft_policy::key_dates::Dates;
 use keyraft_protocol::SecretBytes;
+use subtle::ConstantTimeEq;
+
+use crate::Tag;
+use crate::failure::{Reason, Result};
+use crate::mechanism::hash::Hash;
+use crate::mechanism::{self, BLOCK_BYTES, GCM_IV_BYTES, Mac};
+use crate::message::Version;
+use crate::object::Object;
+use crate::operation::Call;
+use crate::ttlv::{Item, secret};
 
 const AAD: Tag = Tag::AUTHENTICATED_ENCRYPTION_ADDITIONAL_DATA;
 const AUTHENTICATION_TAG: Tag = Tag::AUTHENTICATED_ENCRYPTION_TAG;
@@ -69,7 +72,7 @@ impl Call<'_> {
 
     pub async fn sign(&self) -> Result<Vec<Item>> {
         let (key, parameters) = self.key(&[Tag::DIGESTED_DATA]).await?;
-        let (mechanism, input) = signature::for_signing(&parameters, key.algorithm()?, self.payload)?;
+        let (mechanism, input) = mechanism::for_signing(&parameters, key.algorithm()?, self.payload)?;
         let input = SecretBytes(input.into());
         let (output, _) = self.objects.use_key(key.row.object, UseKind::Sign, mechanism, input).await?;
         let signed = self.payload.get(Tag::DATA).or(self.payload.get(Tag::DIGESTED_DATA));
@@ -84,7 +87,7 @@ impl Call<'_> {
     pub async fn verify(&self) -> Result<Vec<Item>> {
         let (key, parameters) = self.key(&[Tag::DIGESTED_DATA, Tag::SIGNATURE_DATA]).await?;
         let spki = key.row.bytes(A::PUBLIC_KEY_INFO).unwrap_or_default();
-        let (mechanism, input) = signature::for_verifying(&parameters, key.algorithm()?, self.payload, spki)?;
+        let (mechanism, input) = mechanism::for_verifying(&parameters, key.algorithm()?, self.payload, spki)?;
         let signature = self.payload.require(Tag::SIGNATURE_DATA)?.bytes()?;
         let signature = match key.algorithm()? {
             KeyAlgorithm::Ec(curve) => ecdsa::from_der(signature, curve).unwrap_or_default(),
@@ -169,4 +172,61 @@ pub(crate) fn random_bytes(length: usize) -> Result<Vec<u8>> {
     let mut bytes = vec![0; length];
     getrandom::fill(&mut bytes).map_err(|error| Reason::GeneralFailure.because(error))?;
     Ok(bytes)
+}
+
+// MAC and MACVerify.
+
+impl Call<'_> {
+    pub async fn mac(&self) -> Result<Vec<Item>> {
+        let (key, parameters) = self.key(&[]).await?;
+        let data = data(self.payload)?;
+        let method = mechanism::for_mac(&parameters, key.algorithm()?, key.algorithm_number())?;
+        let mac = match method {
+            Mac::InToken(mechanism) => {
+                let (mac, _) =
+                    self.objects.use_key(key.row.object, UseKind::Sign, mechanism, secret(data)).await?;
+                mac.0.to_vec()
+            }
+            Mac::HmacWithAesKey(hash) => self.hmac_with_aes_key(&key, A::SIGN, hash, data).await?,
+        };
+        self.charge_usage(&key, data.len()).await?;
+        Ok(vec![key.identifier(), Tag::MAC_DATA.bytes(&mac)])
+    }
+
+    pub async fn mac_verify(&self) -> Result<Vec<Item>> {
+        let (key, parameters) = self.key(&[Tag::MAC_DATA]).await?;
+        let (data, mac) = (data(self.payload)?, self.payload.require(Tag::MAC_DATA)?.bytes()?);
+        let is_valid = match mechanism::for_mac(&parameters, key.algorithm()?, key.algorithm_number())? {
+            Mac::InToken(mechanism) => self.is_valid(&key, mechanism, secret(data), mac).await?,
+            Mac::HmacWithAesKey(hash) => {
+                self.hmac_with_aes_key(&key, A::VERIFY, hash, data).await?.ct_eq(mac).into()
+            }
+        };
+        Ok(validity(&key, is_valid))
+    }
+
+    /// KMIP allows this, and tokens do not. It is computed here if the client could do so itself after a Get, and the
+    /// slot checks and records it as a Get.
+    async fn hmac_with_aes_key(&self, key: &Object, usage: A, hash: &Hash, data: &[u8]) -> Result<Vec<u8>> {
+        check_usable(key, usage, self.now)?;
+        let key = Object::new(self.objects.fetch(key.row.object).await?);
+        let value = key.row.bytes(A::VALUE).filter(|_| key.row.bytes(A::ALLOWED_MECHANISMS).is_none());
+        value.map(|value| (hash.hmac)(value, data)).ok_or_else(|| {
+            Reason::BadCryptographicParameters.because(format!(
+                "AES key {} is sensitive or restricted, so it computes no HMAC: use CMAC, or an HMAC key",
+                key.row.object
+            ))
+        })
+    }
+}
+
+fn check_usable(key: &Object, usage: A, now: i64) -> Result<()> {
+    let id = key.row.object;
+    if !key.flag(usage) {
+        let text = format!("the Cryptographic Usage Mask of key {id} does not permit this");
+        return Err(Reason::IncompatibleCryptographicUsageMask.because(text));
+    }
+    Dates::of(key.stored_bytes())
+        .check_use(key.state(now), usage, now)
+        .map_err(|why| Reason::WrongKeyLifecycleState.because(why))
 }

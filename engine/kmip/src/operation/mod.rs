@@ -3,7 +3,6 @@
 pub(crate) mod attribute_ops;
 pub(crate) mod create_ops; // creates objects
 pub(crate) mod crypto_ops; // Encrypt, Decrypt, Sign, SignatureVerify, Hash, RNGRetrieve
-pub(crate) mod mac_ops; // MAC, MACVerify
 pub(crate) mod multi_part; // operations whose data comes in several requests
 pub(crate) mod object_ops; // finds and fetches objects, and changes their state
 pub(crate) mod register; // Register

@@ -6,7 +6,7 @@ use crate::Tag;
 use crate::attributes::template::{new_object, with_owner_and_defaults};
 use crate::attributes::{self, OF_OBJECT, read_list};
 use crate::failure::{Reason, Result, name_in_use};
-use crate::object::key_material::OPAQUE;
+use crate::object::key_block::OPAQUE;
 use crate::object::{self, algorithm, key_block};
 use crate::operation::Call;
 use crate::slot::Settings;

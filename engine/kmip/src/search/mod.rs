@@ -1,6 +1,5 @@
 //! What Locate searches for, and whether an object has it.
 
-pub(crate) mod index_entry;
 pub(crate) mod index_search; // answers Locate from that index // what a member's index keeps of the attributes (pure)
 
 use crate::Tag;

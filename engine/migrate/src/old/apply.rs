@@ -3,8 +3,9 @@
 //!
 //! The limits are those of b75852a, and do not follow today's. A function returns None if it rejects a command.
 
-use super::requests::{Outcome, Request};
-use super::types::{Bootstrap, Card, Command, Group, Member, NewObject, Object, Pins, State, Tries};
+use super::types::{
+    Bootstrap, Card, Command, Group, Member, NewObject, Object, Outcome, Pins, Request, State, Tries,
+};
 use keyraft_core::domain::{
     ContentKey, Envelope, LogIndex, MemberId, ObjectId, PartialKeys, Principal, RejoinAttempts, RequestId,
     Role, ServingRole, Version,

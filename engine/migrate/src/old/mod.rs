@@ -3,7 +3,6 @@
 
 mod apply; // applies log entries
 mod files; // reads the store
-mod requests; // the results of requests
 #[cfg(test)]
 mod tests;
 mod types; // the state and the commands

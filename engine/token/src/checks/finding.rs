@@ -1,8 +1,10 @@
 //! The result of testing one thing that a token has to do.
 
+use std::fmt;
+
+use cryptoki_sys::CK_TOKEN_INFO;
 use keyraft_core::domain::AttributeType;
 use keyraft_core::domain::pkcs11_names::{attribute, mechanism, return_value};
-use std::fmt;
 
 /// How a step ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,5 +70,38 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "'{}': {}", self.step, self.detail)?;
         if self.remedy.is_empty() { Ok(()) } else { write!(f, ". {}", self.remedy) }
+    }
+}
+
+// What a token says about itself.
+
+/// The information that a token returns about itself.
+#[derive(Default)]
+pub(crate) struct TokenInfo {
+    pub label: String,
+    pub manufacturer: String,
+    pub model: String,
+    pub serial: String,
+    /// CKF_
+    pub flags: u64,
+    /// The shortest and the longest PIN.
+    pub pin_bytes: (u64, u64),
+    pub sessions_max: u64,
+    pub free_private_bytes: u64,
+}
+
+impl From<CK_TOKEN_INFO> for TokenInfo {
+    fn from(info: CK_TOKEN_INFO) -> Self {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end_matches([' ', '\0']).to_string();
+        Self {
+            label: text(&info.label),
+            manufacturer: text(&info.manufacturerID),
+            model: text(&info.model),
+            serial: text(&info.serialNumber),
+            flags: info.flags,
+            pin_bytes: (info.ulMinPinLen, info.ulMaxPinLen),
+            sessions_max: info.ulMaxRwSessionCount,
+            free_private_bytes: info.ulFreePrivateMemory,
+        }
     }
 }

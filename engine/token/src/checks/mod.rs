@@ -5,5 +5,3 @@ pub(crate) mod health; // the health check
 pub(crate) mod known_answers; // keys in the standard encoding
 pub(crate) mod parameters; // tests the parameters of mechanisms
 pub(crate) mod proofs; // what `init` tries before a group depends on it
-pub(crate) mod token_info; // what a token says about itself
-pub(crate) mod wrong_data; // tells wrong data from a failing device

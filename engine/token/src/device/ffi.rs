@@ -9,7 +9,7 @@
 
 use super::raw::{RawMechanism, RawTemplate, length};
 use super::template::Template;
-pub(crate) use crate::checks::token_info::TokenInfo;
+pub(crate) use crate::checks::finding::TokenInfo;
 use crate::error::{CallResult, Fault};
 use cryptoki_sys::{
     CK_ATTRIBUTE, CK_C_INITIALIZE_ARGS, CK_FUNCTION_LIST, CK_FUNCTION_LIST_3_2, CK_INFO, CK_INTERFACE,
@@ -85,8 +85,7 @@ macro_rules! call {
 }
 
 // After the macro, which they use.
-mod multipart; // operations in parts
-mod single_part; // operations in one call
+mod operations; // single-part and multi-part operations
 
 impl Module {
     /// Loads a vendor's library, not initialised yet. The error describes the problem.

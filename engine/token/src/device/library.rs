@@ -1,13 +1,15 @@
 //! The vendors' libraries in this process. Each is loaded once, and never unloaded. A token in one of them is opened
 //! only once.
 
-use crate::backend::Module;
-use crate::error::Fault;
-use crate::{ModuleSource, Result, TokenError};
-use cryptoki_sys::CKR_CRYPTOKI_ALREADY_INITIALIZED;
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+
+use cryptoki_sys::CKR_CRYPTOKI_ALREADY_INITIALIZED;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+
+use crate::backend::Module;
+use crate::error::Fault;
+use crate::{Result, TokenError};
 
 struct Library {
     module: &'static Module,
@@ -91,4 +93,51 @@ impl Drop for SlotLock {
     fn drop(&mut self) {
         USED_SLOTS.lock().remove(&(self.0, self.1));
     }
+}
+
+// Which library and which of its tokens a configuration names.
+
+#[cfg(feature = "test-hooks")]
+use crate::ModelToken;
+
+/// The source of the PKCS#11 function list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ModuleSource {
+    /// The embedded token, with its database in this directory.
+    Embedded {
+        /// The directory, which contains one token.
+        dir: PathBuf,
+    },
+    Library {
+        /// The shared object.
+        path: PathBuf,
+    },
+    /// A simulated token, which needs no threads.
+    #[cfg(feature = "test-hooks")]
+    Model(std::sync::Arc<ModelToken>),
+}
+
+impl ModuleSource {
+    /// The token for the work of one command: an embedded one in this directory, or in a simulation a simulated one.
+    pub fn temporary(dir: PathBuf) -> Self {
+        #[cfg(feature = "test-hooks")]
+        if keyraft_core::simulation::is_on() {
+            return Self::Model(ModelToken::new(0));
+        }
+        Self::Embedded { dir }
+    }
+}
+
+/// Selects one of a library's tokens.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum SlotChoice {
+    /// The only initialised one.
+    #[default]
+    Only,
+    /// The one with this label.
+    Label(String),
+    /// The one with this serial number.
+    Serial(String),
+    /// The one in the slot with this number.
+    Number(u64),
 }

@@ -28,12 +28,10 @@ pub(crate) mod dialect; // the form in which a token wants its calls
 pub(crate) mod ffi; // the interface to C
 pub(crate) mod fips; // FIPS mode
 pub(crate) mod key_uri; // PKCS#11 URIs
-pub(crate) mod library; // loads and reconnects the libraries of vendors
+pub(crate) mod library; // which library and token a configuration names, and how libraries are loaded
 pub(crate) mod raw; // templates and mechanisms as C structures
 pub(crate) mod session; // creates keys in the token's dialect, and checks their protection
 pub(crate) mod slot; // finds and opens tokens
-pub(crate) mod source; // which library and token are configured
 pub(crate) mod tag; // identifies keyraft's objects in a token
-pub(crate) mod temp_objects; // temporary session objects
+pub(crate) mod temp_objects; // objects that do not last
 pub(crate) mod template; // attribute templates
-pub(crate) mod throwaway; // the objects of a rehearsal

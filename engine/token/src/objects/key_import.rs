@@ -10,20 +10,18 @@ use super::key_check;
 use super::key_wrap::{self, GeneratedKey};
 use super::keys::{is_sensitive, may_be_read};
 use super::public_key::read_public;
-use crate::Pace;
 use crate::backend::Handle;
 use crate::device::fips::check_mechanism;
 use crate::device::session::Session;
 use crate::device::temp_objects::TempObjects;
 use crate::device::template::{self, Template};
-use crate::operations::crypto_ops::check_modulus_length;
+use crate::operations::crypto_ops::{Exclusive, RSA_4096_BYTES, check_modulus_length};
 use crate::operations::key_transport::is_plain_rsa;
-use crate::operations::slow_calls::{Exclusive, RSA_4096_BYTES};
 use crate::token_state::TokenInner;
 use crate::workers::watchdog::Work;
 use crate::wrapping_keys::cloning_key::ecdh;
 use crate::wrapping_keys::known_key::{KnownKey, generate_object_key};
-use crate::{Result, Token, TokenError, TransferMode, UsedKey, WrappedNewKey, key_math};
+use crate::{Pace, Result, Token, TokenError, TransferMode, UsedKey, WrappedNewKey, key_math};
 use cryptoki_sys::{
     CKF_DERIVE, CKF_UNWRAP, CKK_AES, CKK_GENERIC_SECRET, CKM_AES_KEY_WRAP, CKM_AES_KEY_WRAP_KWP,
     CKM_AES_KEY_WRAP_PAD, CKM_SHA256, CKR_TEMPLATE_INCOMPLETE, CKR_WRAPPED_KEY_INVALID,

@@ -14,7 +14,7 @@ use crate::device::temp_objects::TempObjects;
 use crate::device::template::{self, Template};
 use crate::error::retry;
 use crate::token_state::{Copies, TokenInner};
-use crate::wrapping_keys::locked_smk::{unwrap_locked, wrap_locked};
+use crate::wrapping_keys::locked_store::{unwrap_locked, wrap_locked};
 use crate::{Result, TokenError, TokenErrorCause, TransferMode, UsedKey, WrappedNewKey};
 use cryptoki_sys::{CKR_ATTRIBUTE_VALUE_INVALID, CKR_DEVICE_ERROR, CKR_GENERAL_ERROR, CKR_KEY_INDIGESTIBLE};
 use keyraft_core::clock::Clock;

@@ -1,21 +1,32 @@
-//! C_DeriveKey for applications, with the same result on every token.
-//!
-//! The other party's point is checked here, because a token that computes with a point of another curve reveals the
-//! private key piece by piece.
+//! Keys that come from other keys: C_DeriveKey, C_EncapsulateKey and C_DecapsulateKey.
 
-use crate::backend::Handle;
-use crate::device::session::Session;
-use crate::device::temp_objects::TempObjects;
-use crate::device::template::Template;
-use crate::token_state::TokenInner;
-use crate::{Result, TokenError, key_math};
-use cryptoki_sys::{CKK_GENERIC_SECRET, CKM_EXTRACT_KEY_FROM_KEY, CKR_MECHANISM_PARAM_INVALID};
-use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism, ObjectClass, Parameters};
+use cryptoki_sys::{
+    CKF_DECAPSULATE, CKF_ENCAPSULATE, CKK_GENERIC_SECRET, CKM_EXTRACT_KEY_FROM_KEY,
+    CKR_MECHANISM_PARAM_INVALID,
+};
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, Mechanism, ObjectClass, Parameters,
+};
 use keyraft_core::key_encoding::octet_string;
 use openssl::derive::Deriver;
 use openssl::pkey::{Id, PKey};
 use spki::der::Decode;
 use spki::der::asn1::OctetStringRef;
+
+use crate::backend::Handle;
+use crate::device::fips::check_mechanism;
+use crate::device::session::Session;
+use crate::device::temp_objects::TempObjects;
+use crate::device::template::Template;
+use crate::objects::key_import::IncomingKey;
+use crate::token_state::TokenInner;
+use crate::workers::watchdog::Work;
+use crate::{Result, Token, TokenError, TransferMode, UsedKey, WrappedNewKey, key_math};
+
+// C_DeriveKey for applications, with the same result on every token.
+//
+// The other party's point is checked here, because a token that computes with a point of another curve reveals the
+// private key piece by piece.
 
 const AES_BLOCK_BYTES: usize = 16;
 
@@ -85,4 +96,53 @@ fn montgomery_point(point: &[u8]) -> Option<Vec<u8>> {
     let mut agreement = Deriver::new(&any).ok()?;
     agreement.set_peer(&peer).ok()?;
     agreement.derive_to_vec().ok().map(|_| point.to_vec())
+}
+
+// C_EncapsulateKey and C_DecapsulateKey. The secret is created in the token, and leaves it like a derived key.
+//
+// So it is readable only if a derived key with the same template would be. Only the ciphertext is added to its public
+// attributes.
+
+impl Token {
+    /// Creates a secret key of a CKK_ type, and exports it as specified by `transfer`. With a `ciphertext`, the
+    /// secret is decapsulated with the private `key`. Without one, it is encapsulated for the public `key`, and
+    /// the ciphertext is among the new key's public attributes.
+    ///
+    /// # Errors
+    /// Like [`Token::derive_and_wrap`].
+    pub async fn encapsulate_or_decapsulate(
+        &self,
+        transfer: impl Into<TransferMode>,
+        mechanism: &Mechanism,
+        key: UsedKey,
+        ciphertext: Option<Vec<u8>>,
+        key_type: u64,
+        attributes: &Attributes,
+    ) -> Result<(KeyAlgorithm, WrappedNewKey)> {
+        let mechanism = mechanism.clone();
+        let incoming = IncomingKey::new(transfer.into(), ObjectClass::SecretKey, key_type, attributes);
+        self.with_session(Work::Write, move |inner, session| {
+            incoming.check()?;
+            let function = if ciphertext.is_some() { CKF_DECAPSULATE } else { CKF_ENCAPSULATE };
+            check_mechanism(&inner.state.profile, &mechanism, function, &[])?;
+            let mut exclusive = inner.object_lock.write();
+            // The key may be created twice. The last one is exported, so its ciphertext is the one that counts.
+            let mut last = None;
+            let (algorithm, mut new_key) =
+                inner.create_and_wrap_incoming(session, &mut exclusive, incoming, |incoming, _| {
+                    inner.with_keys_exclusively([&key], |[key]| {
+                        if let Some(ciphertext) = &ciphertext {
+                            return session.decapsulate(&mechanism, key, ciphertext, &incoming.template());
+                        }
+                        let (secret, ciphertext) =
+                            session.encapsulate(&mechanism, key, &incoming.template())?;
+                        last = Some((A::CIPHERTEXT, V::Bytes(ciphertext)));
+                        Ok(secret)
+                    })
+                })?;
+            new_key.public_attributes.extend(last);
+            Ok((algorithm, new_key))
+        })
+        .await
+    }
 }

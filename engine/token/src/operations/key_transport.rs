@@ -4,10 +4,9 @@
 //! The engine has decided that this key may be wrapped by that one. The temporary AES key is sensitive and has one
 //! usage. A client that may unwrap with CKM_RSA_PKCS learns whether a padding is valid, as on any token.
 
-use super::crypto_ops::{check_modulus_length, with_rfc5649};
-use super::slow_calls::Exclusive;
+use super::crypto_ops::{Exclusive, check_modulus_length, with_rfc5649};
 use crate::backend::Handle;
-use crate::checks::wrong_data::Input;
+use crate::checks::health::Input;
 use crate::device::fips::check_mechanism;
 use crate::device::session::Session;
 use crate::device::temp_objects::TempObjects;

@@ -4,7 +4,7 @@ use super::fair_share::Share;
 use super::session_pool::{CallerSessions, Queue, TokenJob, WorkerSession};
 use super::watchdog::Work;
 use crate::device::slot;
-use crate::device::throwaway::Throwaway;
+use crate::device::temp_objects::Throwaway;
 #[cfg(feature = "test-hooks")]
 use crate::model::ModelWorkers;
 use crate::token_state::{TokenInner, TokenState};

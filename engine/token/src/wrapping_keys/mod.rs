@@ -63,7 +63,6 @@ pub(crate) mod cloning; // wraps and unwraps keys without an SMK
 pub(crate) mod cloning_key; // the key with which the token agrees on keys
 pub(crate) mod delivery; // transport keys that are used once, or replaced
 pub(crate) mod known_key;
-pub(crate) mod locked_smk; // what a locked SMK is, and demands of keys
 pub(crate) mod locked_store; // the locked SMKs in this token
 pub(crate) mod pin_key; // seals secrets with the key of another device
 pub(crate) mod recovery_key; // RSA operations outside of the token

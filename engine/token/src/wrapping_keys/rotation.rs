@@ -4,7 +4,7 @@
 //! is extractable only as a temporary object under the exclusive lock, and the new wrapping is verified before it can
 //! replace the old one. A locked key is rewrapped only for the one locked SMK that its own was opened for.
 
-use super::locked_smk::wrap_locked;
+use super::locked_store::wrap_locked;
 use super::smk::{Purpose, generate_extractable_smk, parse_rsa, smk_template};
 use crate::backend::Handle;
 use crate::device::session::Session;

@@ -7,7 +7,7 @@
 
 use super::cloning_key::ecdh;
 use super::known_key::{self, generate_object_key};
-use super::locked_smk::{lock, locked_smk_template};
+use super::locked_store::{lock, locked_smk_template};
 use super::smk::{Purpose, SMK, generate_extractable_smk};
 use crate::backend::{self, Handle, Operation};
 use crate::checks::known_answers::{self, SECRET};
