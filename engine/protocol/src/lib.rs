@@ -40,33 +40,25 @@ mod smk; // rotations and ceremonies
 pub mod typed; // requests with the type of their answer
 mod values; // values by name
 
-pub use access::certificates::{CertificateReport, Expiry, ExpiryKind, KmipAuthorityRequest};
 pub use access::management::{
     CertificateSource, ClientRow, Enrollment, EnrollmentPurpose, GroupSettings, ManagementRequest,
     NamedMember, QuotaRow,
 };
-pub use access::topology::{
-    ListedState, SignedTopology, Topology, TopologyHint, TopologyMember, TopologyVersion,
+pub use access::{
+    CertificateReport, Expiry, ExpiryKind, KmipAuthorityRequest, ListedState, SignedTopology, Topology,
+    TopologyHint, TopologyMember, TopologyVersion,
 };
 pub use approvals::{ApprovalAnswer, ApprovalCall, ApprovalRow, Guarded, GuardedCall};
 pub use audit::{
     AuditAnswer, AuditDetails, AuditFileName, AuditHead, AuditHeadRequest, AuditHeadUpdate, AuditListing,
     AuditRequest, HeldAuditHeads, RecordedUses,
 };
-pub use backups::restore::{KeyRestoreRequest, RestoreSource, RestoreTarget};
 pub use backups::{
     BackupAnswer, BackupId, BackupKeys, BackupPage, BackupRequest, BackupStatus, BackupSummary,
-    LeftOutObject, OpenedBackup,
+    KeyRestoreRequest, LeftOutObject, OpenedBackup, RestoreSource, RestoreTarget,
 };
 pub use client::{Answer, ClientRequest};
 pub use declaration::{RequestInfo, Route, Senders};
-pub use diagnostics::coverage::{
-    CoverageCell, CoverageGaps, CoverageRow, CoverageState, Dependencies, Dependency, DependencyKind,
-};
-pub use diagnostics::own_state::{FailedLookup, OwnList, OwnListRequest};
-pub use diagnostics::scrub::{
-    Damage, DamagedPart, ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus,
-};
 pub use diagnostics::status::{
     ConflictAnswer, ConflictRequest, GroupStatus, MemberStatus, OtherEpoch, Standing,
 };
@@ -74,45 +66,49 @@ pub use diagnostics::telemetry::{
     ClientActivity, Compared, ComparisonRow, ComparisonTotals, EventLevel, LoggedEvent, MemberActivity,
     MemberHealth, MemberHealthReport, Operation, Percentiles, RemovedMember, TokenHealth,
 };
-pub use failure::{ApiError, ApiResult, Caveat, FailureKind, InDoubt, RetryAdvice};
-pub use members::addresses::{
-    AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, LastLease, LeaseId,
+pub use diagnostics::{
+    CoverageCell, CoverageGaps, CoverageRow, CoverageState, Damage, DamagedPart, Dependencies, Dependency,
+    DependencyKind, FailedLookup, OwnList, OwnListRequest, ScrubAnswer, ScrubProgress, ScrubReport,
+    ScrubRequest, ScrubStatus,
 };
+pub use failure::{ApiError, ApiResult, Caveat, FailureKind, InDoubt, RetryAdvice};
 pub use members::join::{
     Applicant, Delivery, DomainChange, ExpectedGroup, JoinAnswer, JoinKind, JoinRequest, PeerAnswer,
     PeerRequest, ProvenJoin, Roster, RosterRow,
 };
-pub use members::process::{MemberProcess, ProcessReport, ProcessRequest, ProcessVerdict};
 pub use members::requests::{
     Comparison, Fitness, MemberAnswer, MemberRequest, MemberRequestInfo, ObjectReport, ObjectStatus,
     RaftCall, Report,
 };
-pub use members::service::{
-    Callers, ClientProcesses, Dependence, DependentApplication, ElectionRank, SeenProcesses, ServiceState,
-    SourceBatch, SourceEntry,
+pub use members::{
+    AddressLeaseRequest, AddressLeases, AddressOffer, AddressState, Callers, ClientProcesses, Dependence,
+    DependentApplication, ElectionRank, LastLease, LeaseId, MemberProcess, ProcessReport, ProcessRequest,
+    ProcessVerdict, SeenProcesses, ServiceState, SourceBatch, SourceEntry,
 };
 pub use objects::call::{
-    CallInfo, CallRoute, Change, OperatorCall, PinMark, PinProof, Principal, Role, SlotCall, Ticket,
+    CallInfo, CallRoute, Change, OperatorCall, PinMark, PinProof, Principal, Role, SlotCall, StreamAction,
+    StreamId, StreamStep, Ticket,
 };
 pub use objects::create::{Batch, BatchPart, Condition, CreateMethod, Persistence};
-pub use objects::key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 pub use objects::key_copy::{
     CopiedObject, CopyAnswer, CopyCeremony, CopyRecipient, CopyRequest, CopySummary, CopyTarget,
     KeyCopyAnswer, KeyCopyRequest,
 };
-pub use objects::key_management::{DeletedObject, KeyLocks, KeyManagement, unextractable};
+pub use objects::key_management::{
+    AdoptionOutcome, AdoptionRow, DeletedObject, KeyAdoptionAnswer, KeyAdoptionRequest, KeyLocks,
+    KeyManagement, unextractable,
+};
 pub use objects::slot::{
     CreatedObject, GrantedPartition, KeyRef, PinState, Sealed, SlotAnswer, SlotInfo, SlotReply, SlotRequest,
 };
-pub use objects::stream::{StreamAction, StreamId, StreamStep};
 pub use objects::{Adoption, CompareAndSet, ObjectRow};
 pub use partitions::{CallTarget, PartitionRow, SlotName};
 pub use secret_bytes::{SecretBytes, wipe};
-pub use smk::ceremony::{
+pub use smk::{
     BeginCeremony, CeremonyAnswer, CeremonyKeys, CeremonyReply, CeremonyRequest, CeremonyStatus,
-    CeremonyStep, KeyCounts, LockAnswer, LockRequest, LockStatus, MemberLock, SetRecoveryKeys,
+    CeremonyStep, GenerationStatus, KeyCounts, LockAnswer, LockRequest, LockStatus, MemberLock,
+    RotationAnswer, RotationRequest, SetRecoveryKeys, SmkStatus,
 };
-pub use smk::{GenerationStatus, RotationAnswer, RotationRequest, SmkStatus};
 pub use values::{
     ChangePage, Consistency, InvalidValue, ListedValue, Position, Value, ValueAnswer, ValueCall, ValueChange,
     ValueCondition, ValuePage, check_value_name,

@@ -5,10 +5,18 @@
 //! is declared as `revoking`. A member that is cut off still allows that access, so the sender follows it with
 //! `AwaitFinality`.
 
-pub(crate) mod certificates; // the expiry of certificates, and the KMIP CA
 mod changes; // what is declared about an operator's stored change
 pub(crate) mod management; // host configurations, partitions, clients and operators
-pub(crate) mod topology; // what applications fetch
+
+pub(crate) use client_requests;
+
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::Feature::Base;
+use keyraft_core::domain::{ApplicationName, ClusterEpoch, Fingerprint, HostConfig, LogIndex, MemberId};
+use serde::{Deserialize, Serialize};
+
+use crate::RequestInfo;
+use crate::declaration::{diagnostic, requests, write};
 
 macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($others)*
     /// Sets a PIN of a partition, which also unlocks it for all clients.
@@ -88,4 +96,153 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
     KmipAuthority(request: KmipAuthorityRequest) = 47 => request.info(),
         fn kmip_authority -> Vec<Vec<u8>> { Answer::KmipAuthorities(certificates) => certificates };
 }}}
-pub(crate) use client_requests;
+
+// What the group tells an application about itself: its members, and the application's host configuration.
+
+/// The members of a group, and one host configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Topology {
+    /// Its version. An application never accepts an older one than it has.
+    pub version: TopologyVersion,
+    pub members: Vec<TopologyMember>,
+    /// None if the application has no host configuration.
+    pub host_config: Option<HostConfig>,
+    /// The certificate of the group's CA, DER.
+    pub authority: Vec<u8>,
+    /// True from the removal of a member that knows the CA's key until the CA is rotated.
+    pub is_authority_exposed: bool,
+    /// A new certificate for the caller, DER, if it has sent its own.
+    pub certificate: Option<Vec<u8>>,
+}
+
+/// Increases with every change of the members, the CA or a host configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TopologyVersion {
+    /// The cluster epoch, which is compared first.
+    pub epoch: ClusterEpoch,
+    /// The log entry of the change.
+    pub index: LogIndex,
+    /// The renewal period on the member's clock. A new one makes applications fetch a new certificate.
+    pub period: u32,
+}
+
+/// A member, as applications know it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopologyMember {
+    pub member: MemberId,
+    pub name: String,
+    /// Its `host:port`.
+    pub address: String,
+    /// SHA-256 of its TLS key's SubjectPublicKeyInfo.
+    pub tls: Fingerprint,
+    pub state: ListedState,
+}
+
+/// The state of a member according to the group. The order of the variants is the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ListedState {
+    /// Active and in sync.
+    InSync,
+    /// Active, but not in sync.
+    OutOfSync,
+    /// It serves only while no active member does.
+    Standby,
+}
+
+/// An encoded [`Topology`] with a signature of a member's TLS key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedTopology {
+    /// The encoded topology.
+    #[serde(with = "keyraft_core::codec::bytes")]
+    pub body: Vec<u8>,
+    /// ECDSA P-256 with SHA-256, DER.
+    pub signature: Vec<u8>,
+    /// The certificates of that key, DER, as the member presents them in TLS.
+    pub signer: Vec<Vec<u8>>,
+}
+
+/// Part of each answer to an application with a certificate, so that it need not poll for changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopologyHint {
+    /// The newest version that the answering member has.
+    pub version: TopologyVersion,
+}
+
+// The expiry of certificates, and the CA of the KMIP ports.
+
+requests! {
+    /// A request about the CA of the KMIP ports. The order of the variants is the wire format.
+    #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+    pub enum KmipAuthorityRequest -> RequestInfo<'_> {
+        /// Reads this member's state, also without a quorum.
+        Show => diagnostic(Base);
+
+        /// Creates the next CA, unless there is one.
+        Create => write(Base).once().audited("kmip-ca create", "");
+
+        /// Replaces the current CA by the one with this key.
+        Activate(key: Fingerprint) =>
+            write(Base).once().with("tls_key", key).audited("kmip-ca activate", key);
+    }
+}
+
+/// What expires. The order of the variants is the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExpiryKind {
+    /// The CA of the KMIP ports.
+    KmipAuthority,
+    /// The certificate that a member has issued for its KMIP port.
+    KmipPort(MemberId),
+    /// A certificate in a member's `kmip_certificate`.
+    KmipOwn(MemberId),
+    /// A client's certificate that only a person can replace.
+    Client,
+    /// The acceptance of a client's old certificate, which it no longer needs.
+    Overlap,
+    /// The same for a client that has not used its new certificate yet.
+    OverlapUnused,
+}
+
+impl ExpiryKind {
+    /// Its name in JSON and in the metrics.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::KmipAuthority => "kmip-ca",
+            Self::KmipPort(_) => "kmip-port",
+            Self::KmipOwn(_) => "kmip-own",
+            Self::Client => "client",
+            Self::Overlap => "client-replaced",
+            Self::OverlapUnused => "client-overlap",
+        }
+    }
+
+    /// The member that presents the certificate.
+    pub fn member(self) -> Option<MemberId> {
+        if let Self::KmipPort(member) | Self::KmipOwn(member) = self { Some(member) } else { None }
+    }
+}
+
+/// The end of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    /// What expires.
+    pub kind: ExpiryKind,
+    /// The name of the client, or else the certificate's subject.
+    pub name: String,
+    pub at: UnixMillis,
+}
+
+/// The certificates that others check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateReport {
+    /// The clock of the member that answers.
+    pub now: UnixMillis,
+    /// Their ends.
+    pub expiries: Vec<Expiry>,
+    /// The members whose KMIP port cannot replace its certificate, with the reason and what helps.
+    pub problems: Vec<(MemberId, String)>,
+    /// The KMIP ports of the members that have answered, as `host:port`.
+    pub ports: Vec<String>,
+    /// The KMIP clients whose newest TLS key the last backup lacks.
+    pub newer_than_backup: Vec<ApplicationName>,
+}

@@ -4,11 +4,21 @@
 //! state and from what the others tell it in time: without a quorum, and while its history conflicts with the
 //! group's. An answer therefore names the members that were silent, instead of failing.
 
-pub(crate) mod coverage; // which members have which objects, and what depends on them
-pub(crate) mod own_state; // lists without a quorum, and failed lookups
-pub(crate) mod scrub; // the verification of envelopes and tokens
 pub(crate) mod status; // the status of a group, and whether a member shares its state
 pub(crate) mod telemetry; // the health and the recent activity of members
+
+pub(crate) use client_requests;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::Feature::Base;
+use keyraft_core::domain::{ApplicationName, ClientDetails, MemberId, ObjectClass, ObjectId, PartitionId};
+use serde::{Deserialize, Serialize};
+
+use crate::declaration::{diagnostic, read, requests};
+use crate::{Answer, ClientRow, RequestInfo};
 
 macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($others)*
     /// The status of the group. Any member answers immediately.
@@ -86,4 +96,266 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
     DependentApplications = 41 => diagnostic(Base),
         fn dependent_applications -> Vec<DependentApplication> { Answer::DependentApplications(rows) => rows };
 }}}
-pub(crate) use client_requests;
+
+// Which members have which objects, and the keys and mechanisms that only some members have.
+
+/// An object in `coverage`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CoverageRow {
+    pub object: ObjectId,
+    pub class: ObjectClass,
+    pub label: String,
+    /// One cell per member.
+    pub members: Vec<CoverageCell>,
+}
+
+/// The state of an object on a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CoverageCell {
+    pub member: MemberId,
+    /// The state of the object on it.
+    pub state: CoverageState,
+}
+
+/// The state of an object on a member. The order of the variants is the wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CoverageState {
+    /// It is in the token, or only exists as a record.
+    Present,
+    /// It has not been imported yet.
+    Pending,
+    /// The member does not support it.
+    Excluded { why: String },
+    /// The import failed.
+    Failed {
+        why: String,
+        /// The number of attempts.
+        tries: u32,
+    },
+    /// The member did not answer.
+    Unknown,
+}
+
+/// The objects that are not on every member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CoverageGaps {
+    /// The first of them, each with only the members that lack it.
+    pub rows: Vec<CoverageRow>,
+    /// The number of all of them.
+    pub total: u64,
+    /// Members that did not answer. Only the objects that they do not support are counted.
+    pub silent: Vec<MemberId>,
+}
+
+/// What depends on some of the members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dependencies {
+    /// Those with the fewest members first.
+    pub rows: Vec<Dependency>,
+    /// The members that hold key types which they cannot create.
+    pub importing: Vec<MemberId>,
+    /// The number of all secret and private keys. 0 if equal tokens hold all of them.
+    pub keys: u64,
+    /// The members that did not say in time which keys they have refused. The rows may count them wrongly.
+    pub silent: Vec<MemberId>,
+}
+
+/// Everything of one kind that the same members have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dependency {
+    /// What they have.
+    pub kind: DependencyKind,
+    /// The members, whether they serve now or not.
+    pub members: Vec<MemberId>,
+    /// The number of keys, mechanisms or key types.
+    pub count: usize,
+    /// Their names. Of keys, only the first ones.
+    pub names: Vec<String>,
+}
+
+/// What is lost with the members of a [`Dependency`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DependencyKind {
+    /// Secret and private keys.
+    Keys,
+    /// Mechanisms or parameters that an existing key permits.
+    Mechanisms,
+    /// Creating and rewrapping keys of the types that exist.
+    Creation,
+    /// Keys in a member's own slot, which are neither replicated nor in backups.
+    OwnKeys,
+    /// Mechanisms, parameters and key types that no existing key needs.
+    #[serde(other)]
+    Unused,
+}
+
+// Lists from a member's own state, for the time without a quorum, and the names that it cannot look up.
+
+/// What to list. The order of the variants is the wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum OwnListRequest {
+    /// The objects of a partition.
+    Objects {
+        partition: PartitionId,
+        /// Only those with this label.
+        label: Option<String>,
+        /// Continue after this object.
+        after: Option<ObjectId>,
+    },
+    /// The applications that have a certificate.
+    Clients,
+}
+
+/// A list that no quorum has confirmed. The order of the variants is the wire format.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum OwnList {
+    /// The answer to Objects.
+    Objects {
+        /// Their ids, ascending.
+        objects: Vec<ObjectId>,
+        /// True if there are more.
+        more: bool,
+    },
+    /// The answer to Objects in a group with fencing, whose isolated members say nothing about keys.
+    Fenced,
+    /// The answer to Clients.
+    Clients(Vec<ClientRow>, BTreeMap<ApplicationName, ClientDetails>),
+}
+
+/// A member has no connection to another one, whose name it cannot look up.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedLookup {
+    /// The member that has tried.
+    pub by: MemberId,
+    /// The member that it wants to reach.
+    pub member: MemberId,
+    /// That member's `host:port`.
+    pub address: String,
+    pub reason: String,
+}
+
+// The scrub, which verifies a member's envelopes and the copies in its token.
+
+requests! {
+    /// A request about scrubs. The order of the variants is the wire format.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum ScrubRequest -> RequestInfo<'_>, within ClientRequest::Scrub {
+        /// Asks all members for their status.
+        Status => diagnostic(Base),
+            fn scrub_status -> Vec<(MemberId, Option<ScrubStatus>)> { Answer::Scrub(ScrubAnswer::Status(rows)) => rows };
+
+        /// Lets this member verify everything from the beginning.
+        Begin {
+            /// True for the pace of a regular scrub, false for full speed.
+            is_background: bool,
+        } => read(Base).without_quorum().audited("check --deep", ""),
+            fn begin_scrub -> u64 { Answer::Scrub(ScrubAnswer::Begun(number)) => number };
+
+        /// Waits briefly for the end of the scrub with this number.
+        Wait(number: u64) => read(Base).without_quorum(),
+            fn wait_for_scrub -> Result<ScrubReport, ScrubProgress> {
+                Answer::Scrub(ScrubAnswer::Ended(report)) => Ok(*report),
+                Answer::Scrub(ScrubAnswer::Running(at)) => Err(at)
+            };
+    }
+}
+
+/// Its answer. The order of the variants is the wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ScrubAnswer {
+    /// One entry for each member that could be asked, with None if it did not answer.
+    Status(Vec<(MemberId, Option<ScrubStatus>)>),
+    /// The number of the scrub.
+    Begun(u64),
+    /// It has not ended yet.
+    Running(ScrubProgress),
+    /// It has ended.
+    Ended(Box<ScrubReport>),
+}
+
+/// How far a scrub is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScrubProgress {
+    /// The objects that are verified.
+    pub done: u64,
+    /// The objects at its beginning.
+    pub total: u64,
+}
+
+/// What a member knows about its scrubs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScrubStatus {
+    /// When it last finished one, by its own clock.
+    pub finished: Option<UnixMillis>,
+    /// The one that it has begun.
+    pub running: Option<ScrubProgress>,
+    /// Why that one does not continue now.
+    pub interrupted: Option<String>,
+    /// The number of repairs since the member's start.
+    pub repaired: u64,
+    /// The number of findings that are not repaired.
+    pub unrepaired: u64,
+    /// One of them.
+    pub example: Option<Damage>,
+}
+
+/// The result of one scrub.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScrubReport {
+    /// The envelopes that were read.
+    pub envelopes: u64,
+    /// The keys whose copies in the token were compared by use.
+    pub compared: u64,
+    /// The keys that permit no such use, and were imported again instead.
+    pub reimported: u64,
+    /// The keys that are not in the token: excluded, imported on demand, or being changed.
+    pub not_in_token: u64,
+    /// The number of repairs.
+    pub repaired_count: u64,
+    /// The first of them.
+    pub repaired: Vec<Damage>,
+    /// The number of findings that are not repaired.
+    pub unrepaired_count: u64,
+    /// The first of them.
+    pub unrepaired: Vec<Damage>,
+    /// Why it has not verified everything.
+    pub interrupted: Option<String>,
+}
+
+/// What can be damaged. The order of the variants is the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DamagedPart {
+    /// The envelope of an object.
+    Envelope(ObjectId),
+    /// The token's copy of a key.
+    TokenCopy(ObjectId),
+    /// A file of envelopes, outside of those that are in use.
+    File,
+}
+
+/// A finding of a scrub.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Damage {
+    pub part: DamagedPart,
+    /// The object's label, if it is known.
+    pub label: Option<String>,
+    /// What is wrong.
+    pub problem: String,
+    /// How it was repaired, or why not and what helps.
+    pub outcome: String,
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.part {
+            DamagedPart::Envelope(object) => write!(f, "the envelope of object {object}")?,
+            DamagedPart::TokenCopy(object) => write!(f, "the token's copy of object {object}")?,
+            DamagedPart::File => f.write_str("a file of envelopes")?,
+        }
+        if let Some(label) = &self.label {
+            write!(f, " ('{}')", keyraft_core::escape::line(label))?;
+        }
+        write!(f, ": {}. {}", self.problem, self.outcome)
+    }
+}

@@ -7,11 +7,9 @@
 
 pub(crate) mod call; // the sender of a call, its route and its approval
 pub(crate) mod create; // the functions that create objects
-pub(crate) mod key_adoption; // `key adopt`
 pub(crate) mod key_copy; // copies between groups
 pub(crate) mod key_management; // what only operators do with objects
 pub(crate) mod slot; // requests to the virtual slot, and their answers
-pub(crate) mod stream; // operations that are too long for one call
 
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, ContentKey, Envelope, KeyAlgorithm, ObjectClass, ObjectId,
