@@ -338,6 +338,11 @@ impl LockStatus {
     pub fn holds(&self) -> bool {
         self.reasons.is_empty()
     }
+
+    /// True if a member or a rotation waits for a ceremony. One that runs rewraps the keys by itself.
+    pub fn is_ceremony_due(&self) -> bool {
+        self.rotation_due || !self.waiting.is_empty() || (self.is_rewrapping && self.ceremony.is_none())
+    }
 }
 
 /// A running ceremony.

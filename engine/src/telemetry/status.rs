@@ -39,8 +39,7 @@ fn gauges(own: &OwnStatus) -> Vec<(&'static str, &'static str, u64)> {
     let (token_works, has_conflict) = (health.token == TokenHealth::Healthy, !own.conflicts.is_empty());
     let (clients, operators) = (group.suspended_clients.len() as u64, group.suspended_operators.len() as u64);
     let other_epochs = group.other_epochs.len() as u64;
-    let is_running = lock.ceremony.is_some();
-    let is_due = lock.rotation_due || !lock.waiting.is_empty() || (lock.is_rewrapping && !is_running);
+    let (is_running, is_due) = (lock.ceremony.is_some(), lock.is_ceremony_due());
     vec![
         ("members", "Members of the group", group.members.len() as u64),
         ("members_in_sync", "Members that are in sync", in_sync),

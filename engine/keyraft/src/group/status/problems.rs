@@ -502,7 +502,7 @@ fn ceremony_step(lock: &LockFields) -> Option<Step> {
         ("Finish the running ceremony, or cancel it.", "keyraft ceremony show")
     } else if lock.rotation_due {
         ("Replace the locked SMK by a ceremony with the recovery key.", ROTATE_COMMAND)
-    } else if lock.rewrapping || !lock.waiting.is_empty() {
+    } else if lock.status.is_ceremony_due() {
         ("Hold a ceremony with the recovery key.", REQUEST_COMMAND)
     } else {
         return None;
