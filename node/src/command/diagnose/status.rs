@@ -5,7 +5,6 @@ use crate::command::key::list::list_keys;
 use crate::command::prelude::*;
 use crate::status::show;
 use keyraft::Verdict;
-use keyraft::operations::status::StatusReport;
 use keyraft_core::escape;
 use std::io::{ErrorKind, IsTerminal, Write};
 
@@ -38,7 +37,7 @@ impl Action for Status {
     }
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        let report = report(client).await?;
+        let report = client.status_report().await?;
         let mut view = show(&report);
         if self.keys {
             for row in client.request(typed::partitions()).await? {
@@ -100,12 +99,7 @@ async fn watch(global: &Global, interval: Duration) -> Result<()> {
 }
 
 pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
-    Ok(show(&report(client).await?))
-}
-
-async fn report(client: Requests<'_>) -> Result<StatusReport> {
-    let answers = client.gather_status(client.status().await?).await?;
-    Ok(StatusReport::new(&answers, Clock.unix()))
+    Ok(show(&client.status_report().await?))
 }
 
 pub(crate) fn status_exit(verdict: Verdict) -> Exit {

@@ -7,10 +7,12 @@ use super::gather::{Answers, Details};
 use super::members::{MemberRow, NextLoss, Quorum, serving};
 use super::problems::{Step, findings_and_notes, member_findings, steps, unconfirmed};
 use crate::Verdict;
-use keyraft_client::clock::UnixMillis;
+use crate::calls::Requests;
+use keyraft_client::clock::{Clock, UnixMillis};
 use keyraft_client::domain::{Feature, IsolatedService, MemberId};
 use keyraft_client::escape::line as printable;
 use keyraft_client::fields;
+use keyraft_client::protocol::ApiError;
 use keyraft_client::protocol::{DependencyKind, GroupStatus};
 use serde::Serializer;
 
@@ -49,6 +51,14 @@ fn verdict_word<S: Serializer>(verdict: &Verdict, serializer: S) -> Result<S::Ok
         Verdict::Degraded => "degraded",
         Verdict::Down => "down",
     })
+}
+
+impl Requests<'_> {
+    /// Asks the member, and judges its answers.
+    pub async fn status_report(self) -> Result<StatusReport, ApiError> {
+        let answers = self.gather_status(self.status().await?).await?;
+        Ok(StatusReport::new(&answers, Clock.unix()))
+    }
 }
 
 impl StatusReport {

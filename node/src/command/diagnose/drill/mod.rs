@@ -8,6 +8,7 @@ use crate::command::member_lookup::warn_if_last;
 use crate::command::prelude::*;
 use crate::member_client::MemberClient;
 use crate::process;
+use keyraft::operations::status::StatusReport;
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{Curve, KeyAlgorithm, ObjectClass, RuleScope};
 use keyraft_protocol::Answer;
@@ -35,7 +36,7 @@ impl Action for Drill {
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let before = client.status().await?;
         if !self.force {
-            check_healthy(&before)?;
+            check_healthy(&client.status_report().await?)?;
         }
         let rules =
             client.request_if_allowed(&before, typed::approval_rules()).await?.unwrap_or_default().active;
@@ -71,17 +72,17 @@ const SIGNERS: usize = 4;
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An error if the group is in a state in which a transfer could cause an outage.
-fn check_healthy(status: &GroupStatus) -> Result<()> {
-    let out_of_sync: Vec<String> =
-        status.members.iter().filter(|m| !m.in_sync).map(|m| m.member.to_string()).collect();
+fn check_healthy(report: &StatusReport) -> Result<()> {
+    let status = &report.facts.status;
+    let absent = report.facts.members.iter().filter(|row| !row.serves()).map(|row| {
+        let state = if row.member.in_sync { "does not serve" } else { "is out of sync" };
+        format!("{} {state}", row.member.member)
+    });
+    let absent = Vec::from_iter(absent);
     let why = if status.primary.is_none() {
         "it has no primary".to_string()
-    } else if !out_of_sync.is_empty() {
-        format!(
-            "{} {} out of sync",
-            out_of_sync.join(", "),
-            if out_of_sync.len() == 1 { "is" } else { "are" }
-        )
+    } else if !absent.is_empty() {
+        absent.join(", ")
     } else if status.members.iter().filter(|m| m.voter).count() < 2 {
         "there is no other voter that can take over as primary".to_string()
     } else {
@@ -178,7 +179,7 @@ async fn transfer_leadership(
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
     let requested = Clock.now();
-    client.request(typed::change(ClientRequest::StepDown { to: None })).await?;
+    client.change(ClientRequest::StepDown { to: None }).await?;
     Ok((requested, Clock.now()))
 }
 
