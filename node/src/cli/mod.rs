@@ -79,7 +79,7 @@ impl Cli {
         };
         // Only a command line that may end in the help pays for its layout.
         let matches = parse(Self::command()).or_else(|_| parse(Self::with_help()));
-        let matches = matches.unwrap_or_else(|error| exit_with(&with_escaped_value(error)));
+        let matches = matches.unwrap_or_else(|error| exit_with(&with_escaped_value(without_guesses(error))));
         let mut cli = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
         if let Err(error) = stream_path::check(&Self::command(), &matches) {
             error.print(cli.global.json);
@@ -116,6 +116,18 @@ fn default_config<'a>(system: &'a Path, local: &'a Path) -> &'a Path {
     let is_trusted = |file: std::fs::Metadata| [0, rustix::process::geteuid().as_raw()].contains(&file.uid());
     let is_missing = matches!(system.try_exists(), Ok(false));
     if is_missing && std::fs::metadata(local).is_ok_and(is_trusted) { local } else { system }
+}
+
+/// A name that is spelt alike can mean something else: `member remove` is not what `member recover` was, and
+/// `--group-pin-file` is another PIN than `--so-pin-file`.
+fn without_guesses(mut error: clap::Error) -> clap::Error {
+    let guesses =
+        [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg].map(|kind| error.remove(kind));
+    // The usage would show the guess too.
+    if guesses.iter().any(Option::is_some) {
+        error.remove(ContextKind::Usage);
+    }
+    error
 }
 
 /// Once the error is a text, a line break in a label looks like one of its own.

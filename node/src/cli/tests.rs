@@ -36,6 +36,16 @@ fn help_lists_the_options_of_a_command_before_the_global_ones() {
 }
 
 #[test]
+fn unknown_name_gets_no_look_alike() {
+    for (line, alike) in [("member recover m2", "remove"), ("init --so-pin-file so", "--group-pin-file")] {
+        let error = parse(line).expect_err(line);
+        assert!(error.to_string().contains("similar"), "{error}");
+        let error = without_guesses(error).to_string();
+        assert!(!error.contains(alike) && !error.contains("similar") && error.contains("--help"), "{error}");
+    }
+}
+
+#[test]
 fn help_names_every_key_type() {
     let mut command = Cli::command();
     let key = command.find_subcommand_mut("key").expect("exists");
