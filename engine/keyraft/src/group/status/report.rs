@@ -12,8 +12,7 @@ use keyraft_client::clock::{Clock, UnixMillis};
 use keyraft_client::domain::{Feature, IsolatedService, MemberId};
 use keyraft_client::escape::line as printable;
 use keyraft_client::fields;
-use keyraft_client::protocol::ApiError;
-use keyraft_client::protocol::{DependencyKind, GroupStatus};
+use keyraft_client::protocol::{ApiError, DependencyKind, GroupStatus};
 use serde::Serializer;
 
 fields! {
