@@ -11,7 +11,7 @@ use crate::Error;
 use crate::calls::{Call, Requests, offload};
 use crate::group::Admin;
 #[cfg(feature = "hsm-member")]
-use crate::{error::file_error, operations::files::io_error};
+use crate::{access::files::io_error, error::file_error};
 use keyraft_client::domain::{ClusterEpoch, ConflictReport};
 use keyraft_client::limits;
 use keyraft_client::protocol::{

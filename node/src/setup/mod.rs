@@ -22,7 +22,7 @@
 //! The secrets of a group are normally kept apart from an invitation. `invite --with-secrets` joins them only so that a
 //! single pipe can set up a machine.
 
-mod address; // the default addresses of a member
+pub(crate) mod address; // the default addresses of a member
 mod arguments; // the command line
 mod creation_request; // what lets peers create a group
 mod files; // the files of an installation, with their owners and modes
@@ -40,7 +40,6 @@ mod settings; // the keys of the configuration and the secrets that options set
 mod signals; // ends setup at SIGTERM and SIGINT
 mod summary; // what was set up, and the next steps
 
-pub(crate) use address::of_peers as peer_addresses;
 pub use arguments::Setup;
 pub use invitation::SetupInvitation;
 pub(crate) use invitation::invite;

@@ -1,7 +1,7 @@
 //! The files with which a client or an operator reaches the group.
 
+use super::files::NewFile;
 use crate::calls::Requests;
-use crate::operations::files::NewFile;
 use crate::partitions::token_uri;
 use keyraft_client::config::ClientFile;
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE};

@@ -11,6 +11,9 @@
 #[doc(hidden)]
 pub mod client_folder; // the files of a client
 pub(crate) mod clients;
+#[cfg(feature = "hsm-member")]
+#[doc(hidden)]
+pub mod files; // writes credentials
 pub(crate) mod finality; // whether a revocation is final
 pub(crate) mod grants; // roles and quotas as arguments and results
 #[cfg(feature = "hsm-member")]

@@ -1,9 +1,9 @@
 //! The credentials of a client that was just added.
 
 use super::client_folder::{CONFIG, FolderContents, certificate_files};
+use super::files::{NewFile, prepare_folder};
 use crate::calls::Requests;
 use crate::error::file_error;
-use crate::operations::files::{NewFile, prepare_folder};
 use crate::{ConnectOptions, Credentials, Error};
 use keyraft_client::domain::{Certification, Name};
 use keyraft_client::operator_folder::KEY;

@@ -1,6 +1,5 @@
 //! One call of the library or one command: its deadline, and the requests that it sends until then.
 
-use super::bridge::run;
 use super::client::{PartitionClient, Session, TIMEOUT_MAX};
 use super::link::Link;
 use super::requests::{Objects, Requests, nonce};
@@ -12,7 +11,7 @@ use keyraft_client::failover::ClientOptions;
 use keyraft_client::protocol::{
     Answer, ApiError, ClientRequest, FailureKind, InDoubt, RetryAdvice, SlotRequest, typed,
 };
-use keyraft_client::{Sockets, limits};
+use keyraft_client::{Sockets, limits, run_blocking};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -288,7 +287,7 @@ impl Call {
             Caller::Program | Caller::Command => self.client.group.send_within(left, request).await,
             Caller::RemoteCommand => {
                 let client = self.client.clone();
-                let send = move || Ok(run(client.group.send_within(left, request)));
+                let send = move || Ok(run_blocking(client.group.send_within(left, request)));
                 let sent = self.client.workers.run(left.max(limits::ATTEMPT), send).await;
                 sent.unwrap_or_else(|unsent| Err(ApiError::new(FailureKind::Busy, unsent)))
             }

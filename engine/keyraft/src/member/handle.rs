@@ -1,11 +1,11 @@
 //! A member in this process.
 
+use super::ensure::SetupError;
 use super::local_member::LocalMember;
 use super::recovery_key;
 use super::runtime::{spawn, spawn_cancellable};
 use super::supervisor::{start_engine, supervise};
 use crate::calls::Link;
-use crate::operations::ensure::SetupError;
 use crate::{Error, Group, blocking};
 use keyraft_client::domain::MemberId;
 use keyraft_client::events::Event;

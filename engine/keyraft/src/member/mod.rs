@@ -9,8 +9,10 @@
 //! outlive the member, and must not keep its data directory open, so stopping it also ends their requests.
 //!
 //! `MemberOptions` fills in the engine's settings. Whether the member comes from a new group, an invitation, its
-//! peers or a backup, `operations::ensure` brings it up, as it does for the commands.
+//! peers or a backup, `ensure` brings it up, as it does for the commands.
 
+#[doc(hidden)]
+pub mod ensure; // brings up a member, also for the commands
 pub(crate) mod handle; // `Member`, and its start
 pub(crate) mod kmip_options;
 pub(crate) mod local_member; // requests to the running engine

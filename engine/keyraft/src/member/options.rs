@@ -1,10 +1,10 @@
 //! The settings with which a member in this process is created and started.
 
+use super::ensure::{Ensured, NewToken, Origin, ensure_member};
 use super::handle::{Member, start};
 use super::recovery_key;
 use super::runtime::{spawn, spawn_cancellable};
 use crate::error::fill_random;
-use crate::operations::ensure::{Ensured, NewToken, Origin, ensure_member};
 use crate::{Error, KmipOptions};
 use keyraft_client::protocol::SecretBytes;
 use keyraft_custody::admission::{Domain, Invitation, JoinSecret};

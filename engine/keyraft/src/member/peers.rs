@@ -1,7 +1,7 @@
 //! A group that forms itself.
 
+use super::ensure::Origin;
 use super::runtime::spawn_blocking;
-use crate::operations::ensure::Origin;
 use crate::{Error, Member, MemberOptions, Restored};
 use keyraft_custody::admission::JoinSecret;
 use keyraft_engine::formation::{Formation, check_peers};

@@ -1,8 +1,8 @@
 //! Verifies a backup, and creates a group from it.
 
+use super::ensure::Origin;
 use super::runtime::spawn_blocking;
 use crate::error::fill_random;
-use crate::operations::ensure::Origin;
 use crate::{BackupSummary, Error, Member, MemberOptions, blocking};
 use keyraft_engine::formation::Formation;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! Runs the member in this process, and starts it again when its token has to be opened anew or its disk was full.
 
+use super::ensure::{SetupError, removed_before_start, storage_call};
 use super::local_member::LocalMember;
 use super::runtime::{BoxFuture, spawn_blocking};
-use crate::operations::ensure::{SetupError, removed_before_start, storage_call};
 use keyraft_client::clock::Clock;
 use keyraft_client::events::Event;
 use keyraft_engine::formation::Formation;

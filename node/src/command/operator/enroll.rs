@@ -3,7 +3,7 @@
 use crate::command::credentials::NewCredentials;
 use crate::command::prelude::*;
 use crate::secret::SecretSource;
-use crate::setup::peer_addresses;
+use crate::setup::address::of_peers;
 use keyraft_client::operator_folder::{MEMBERS, format_member};
 use keyraft_core::domain::OperatorRole;
 use keyraft_engine::formation::ask;
@@ -39,7 +39,7 @@ impl Enroll {
             new.signing_request()?,
             self.backup_only.then_some(OperatorRole::BackupOnly),
         );
-        let (peers, end) = (peer_addresses(&self.peers, None), tokio::time::Instant::now() + limit);
+        let (peers, end) = (of_peers(&self.peers, None), tokio::time::Instant::now() + limit);
         let mut failures = BTreeMap::new();
         // During a rolling restart, only some members may have the new secret or the new list of operators.
         let mut is_refused = peers.is_empty();

@@ -2,19 +2,16 @@
 //!
 //! Most of it is methods of [`Requests`], which stand in the folders of their topics.
 
-#[cfg(feature = "hsm-member")]
-pub mod ensure; // brings up a member
-#[cfg(feature = "hsm-member")]
-pub mod files; // writes credentials
-
-#[cfg(feature = "hsm-member")]
-pub use crate::access::client_folder;
 pub use crate::access::records::{Records, quotas_of, roles_by_client};
+#[cfg(feature = "hsm-member")]
+pub use crate::access::{client_folder, files};
 pub use crate::backups::Download;
 pub use crate::calls::{Call, Objects, Requests};
 pub use crate::group::status;
 pub use crate::key_rings::ring::{group_epoch, retire_versions};
 pub use crate::keys::ciphers::Cipher;
+#[cfg(feature = "hsm-member")]
+pub use crate::member::ensure;
 pub use crate::members::changes::INVITATION_LIFE_SECONDS;
 pub use crate::members::removal::{Removed, last_removed_named, removed_named};
 pub use crate::partitions::{percent_encode, token_uri};
