@@ -1,6 +1,6 @@
 //! Why a call failed.
 
-use crate::values::revision::Revision;
+use crate::values::value::Revision;
 use cryptoki_sys::{
     CKR_AEAD_DECRYPT_FAILED, CKR_DATA_INVALID, CKR_ENCRYPTED_DATA_INVALID, CKR_ENCRYPTED_DATA_LEN_RANGE,
     CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_SIGNATURE_INVALID, CKR_SIGNATURE_LEN_RANGE,

@@ -16,7 +16,7 @@ pub use crate::members::changes::INVITATION_LIFE_SECONDS;
 pub use crate::members::removal::{Removed, last_removed_named, removed_named};
 pub use crate::partitions::{percent_encode, token_uri};
 pub use crate::values::handle::{is_temporary, list_values};
-pub use crate::values::watch_position::{to_position, to_watch_position};
+pub use crate::values::watch::{to_position, to_watch_position};
 
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::ApiError;

@@ -31,16 +31,13 @@
 
 mod bridge; // runs an operation for async or blocking code
 mod call; // the deadline, and the requests within it
-mod client; // what the calls of a group share
-mod link; // sockets, the member in this process, or that of a command
-mod requests; // what operations are written with
+mod client; // what the calls of a group share, and their link to it
 pub(crate) mod worker_pool; // the threads of async calls
 
 pub(crate) use bridge::{Handle, begin, offload, run};
 #[doc(hidden)]
 pub use call::Call;
-pub(crate) use client::PartitionClient;
-pub(crate) use link::Link;
-pub(crate) use requests::try_join;
+pub(crate) use call::try_join;
 #[doc(hidden)]
-pub use requests::{Objects, Requests};
+pub use call::{Objects, Requests};
+pub(crate) use client::{Link, PartitionClient};

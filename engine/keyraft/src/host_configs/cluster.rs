@@ -1,7 +1,6 @@
 //! The clusters of a host configuration.
 
-use super::host_config::{HostConfig, settings};
-use super::server::Server;
+use super::host_config::{HostConfig, Server, settings};
 use crate::calls::{Call, Handle, PartitionClient};
 use crate::error::{Error, parse_name};
 use keyraft_client::domain::{self, HostConfigEdit, Name, Ports};

@@ -1,16 +1,19 @@
 //! Creates host configurations, and changes their settings and servers.
 
-use super::server::Server;
-use crate::calls::{Call, Handle, PartitionClient};
-use crate::error::{Error, parse_name};
-use crate::group::Group;
+use std::sync::Arc;
+use std::time::Duration;
+
 use keyraft_client::domain::{
     self, HostConfigEdit, HostSettings, HostSettingsUpdate, ManagementChange, Name, Ports,
 };
 use keyraft_client::protocol::GroupSettings;
 use keyraft_macros::interface;
-use std::sync::Arc;
-use std::time::Duration;
+
+use crate::calls::{Call, Handle, PartitionClient};
+use crate::error::{Error, parse_name};
+use crate::group::Group;
+
+// Creates host configurations, and changes their settings and servers.
 
 /// # Host configurations
 #[interface]
@@ -201,4 +204,48 @@ pub(super) async fn settings(call: &Call) -> Result<GroupSettings, Error> {
 
 async fn manage(call: &Call, change: ManagementChange) -> Result<(), Error> {
     Ok(call.objects().await?.manage(change).await?)
+}
+
+// The servers of host configurations.
+
+/// A server of a host configuration: a member, or an address behind which any member may answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Server {
+    pub(crate) stored: domain::Server,
+    member: Option<String>,
+    host: String,
+    ports: Ports,
+}
+
+impl Server {
+    /// Its host name or IP address. For a member, the one that it advertises.
+    pub fn address(&self) -> &str {
+        &self.host
+    }
+
+    /// Its ports. All three are equal if it has one.
+    pub fn ports(&self) -> Ports {
+        self.ports
+    }
+
+    /// Its name, if it is a member.
+    pub fn member(&self) -> Option<&str> {
+        self.member.as_deref()
+    }
+
+    pub(crate) fn new(stored: &domain::Server, group: &GroupSettings) -> Result<Self, Error> {
+        let member = match stored {
+            domain::Server::Member(member) => group.members.get(member),
+            domain::Server::Address { .. } => None,
+        };
+        match member.map_or(Some(stored.clone()), |member| domain::Server::parse_address(&member.address)) {
+            Some(domain::Server::Address { host, ports }) => Ok(Self {
+                stored: stored.clone(),
+                member: member.map(|member| member.name.clone()),
+                host,
+                ports,
+            }),
+            _ => Err(Error::Refused(format!("{stored} advertises no HOST:PORT: see 'keyraft member list'"))),
+        }
+    }
 }

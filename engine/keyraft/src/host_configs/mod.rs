@@ -6,4 +6,3 @@
 
 pub(crate) mod cluster;
 pub(crate) mod host_config;
-pub(crate) mod server;

@@ -8,7 +8,6 @@
 //! events between them. So the events always lead to the present state, also after a failover or an outage.
 
 pub(crate) mod changes; // the status, invitations, removals and roles
-pub(crate) mod events; // the thread that watches the status
-pub(crate) mod group_event; // what has changed between two statuses
+pub(crate) mod events; // the thread that watches the status, and what has changed
 #[doc(hidden)]
 pub mod removal; // also for the commands

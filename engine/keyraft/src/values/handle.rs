@@ -1,7 +1,6 @@
 //! Stores, reads and deletes values.
 
-use super::revision::Revision;
-use super::value::{Listing, Value};
+use super::value::{Listing, Revision, Value};
 use crate::Error;
 use crate::calls::{Call, Handle, Objects, PartitionClient};
 use crate::group::Group;

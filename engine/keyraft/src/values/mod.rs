@@ -11,7 +11,5 @@
 
 pub(crate) mod handle; // writes, reads and lists
 pub(crate) mod long_polls; // the requests in which watches wait
-pub(crate) mod revision;
-pub(crate) mod value; // values, listings and changes as results
+pub(crate) mod value; // revisions, values, listings and changes as results
 pub(crate) mod watch;
-pub(crate) mod watch_position;

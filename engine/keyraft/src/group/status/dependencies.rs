@@ -1,7 +1,7 @@
 //! What depends on some of the members: keys and mechanisms, host configurations, connected applications, and the
 //! places that former members have left vacant. Pure.
 
-use super::finding::{Cause, Finding, list, named, names};
+use super::members::{Cause, Finding, list, named, names};
 use keyraft_client::domain::{HostConfig, MemberId, Name, Place, Places, Server, VirtualAddress};
 use keyraft_client::escape::line as printable;
 use keyraft_client::fields;

@@ -1,9 +1,8 @@
 //! What the report states without judging it. Other commands show some of the same parts. Pure.
 
 use super::dependencies::{DependencyView, Dependent, SingleMember, Vacancy};
-use super::finding::names;
 use super::gather::{Answers, Details};
-use super::members::{MemberRow, ScrubFields, member_rows};
+use super::members::{MemberRow, ScrubFields, member_rows, names};
 use super::service::Service;
 use data_encoding::BASE64;
 use keyraft_client::clock::UnixMillis;

@@ -40,16 +40,14 @@
 
 mod dependencies; // the keys and applications that depend on some of the members
 mod facts; // what the report states without judging it
-mod finding; // a problem with its cause
 pub mod gather; // asks a member
-mod members; // each member with its health, and their quorum
+mod members; // each member with its health, their quorum, and findings
 mod problems; // the rules for findings, notes and steps
 mod report; // the verdict, and whether a member can stop
 mod service; // which members, addresses and sites serve
 
 pub use dependencies::*;
 pub use facts::*;
-pub use finding::*;
 pub use members::*;
 pub use problems::{REQUEST_COMMAND, ROTATE_COMMAND, Step};
 pub use report::*;

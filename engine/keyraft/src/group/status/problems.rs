@@ -2,9 +2,8 @@
 
 use super::dependencies::{SingleMember, Vacancy};
 use super::facts::{CLIENTS_NAMED_MAX, Facts, LockFields};
-use super::finding::{Cause, Finding, named, names};
 use super::gather::Details;
-use super::members::{MemberRow, Quorum, awaits_ceremony, domain_warnings};
+use super::members::{Cause, Finding, MemberRow, Quorum, awaits_ceremony, domain_warnings, named, names};
 use keyraft_client::clock::wrong_clocks;
 use keyraft_client::domain::{AbsentMachine, IsolatedService, LeaveReason, MemberId, Role, listed};
 use keyraft_client::escape::line as printable;

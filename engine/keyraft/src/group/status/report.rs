@@ -2,9 +2,8 @@
 
 use super::dependencies::{DependencyView, Dependent, SingleMember};
 use super::facts::{Facts, serves};
-use super::finding::{Cause, Finding};
 use super::gather::{Answers, Details};
-use super::members::{MemberRow, NextLoss, Quorum, serving};
+use super::members::{Cause, Finding, MemberRow, NextLoss, Quorum, serving};
 use super::problems::{Step, findings_and_notes, member_findings, steps, unconfirmed};
 use crate::Verdict;
 use crate::calls::Requests;

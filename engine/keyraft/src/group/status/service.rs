@@ -1,6 +1,6 @@
 //! Which mode, members, virtual addresses and sites serve now, and why. Pure.
 
-use super::finding::{list, names};
+use super::members::{list, names};
 use keyraft_client::balance::required_members;
 use keyraft_client::domain::{
     Cluster, Distribution, HostConfig, MemberId, Server, ServiceMode, ServingRole, VirtualAddress,
