@@ -1,14 +1,13 @@
 //! Reads a binary object of any kind, or refuses its format by name.
 
-use const_oid::ObjectIdentifier;
-use const_oid::db::rfc5911;
-use der::Decode;
-
 use crate::asn1::{self, CONTEXT_0, CONTEXT_1, Element, Kind, SET};
 use crate::contents::{Content, KeyFile};
 use crate::password::Passwords;
 use crate::problem::{Problem, Result};
 use crate::{keys, pbe, pfx, softhsm};
+use const_oid::ObjectIdentifier;
+use const_oid::db::rfc5911;
+use der::Decode;
 
 pub(super) fn read(
     kind: Kind,

@@ -1,14 +1,13 @@
 //! The key files of BIND and ldns: a `.private` file has lines of `Name: base64`, and a `.key` file a DNSKEY record.
 
+use crate::contents::{Content, KeyFile};
+use crate::keys;
+use crate::problem::{Problem, Result};
 use data_encoding::HEXLOWER_PERMISSIVE;
 use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_core::text;
 use keyraft_custody::FileError;
-
-use crate::contents::{Content, KeyFile};
-use crate::keys;
-use crate::problem::{Problem, Result};
 
 pub(super) const PRIVATE_MARK: &str = "Private-key-format:";
 const DAMAGED: Problem = Problem::Damaged("the DNSSEC key");

@@ -3,6 +3,9 @@
 //! None of them is authenticated. A key counts as right only if the plaintext is one well-formed SEQUENCE, and what it
 //! holds is checked afterwards like any other key.
 
+use crate::asn1;
+use crate::password::{Password, Passwords};
+use crate::problem::{Problem, Result, shown};
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockModeDecrypt, InnerIvInit};
 use data_encoding::HEXUPPER_PERMISSIVE;
@@ -18,10 +21,6 @@ use pkcs12::kdf::{Pkcs12KeyType, derive_key};
 use pkcs12::pbe_params::{EncryptedPrivateKeyInfo, Pbes2Params, Pkcs12PbeParams};
 use spki::AlgorithmIdentifierOwned;
 use zeroize::Zeroizing;
-
-use crate::asn1;
-use crate::password::{Password, Passwords};
-use crate::problem::{Problem, Result, shown};
 
 type Plaintext = Zeroizing<Vec<u8>>;
 

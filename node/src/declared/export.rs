@@ -3,7 +3,7 @@
 use super::file::*;
 use super::plan::{short_name, usages};
 use super::present::{Partition, Present, ring_of};
-use crate::command::key::selection::label_of;
+use crate::command::key::lookup::label_of;
 use crate::command::partition::format_keep_deleted;
 use crate::command::prelude::*;
 use keyraft_core::domain::{

@@ -16,11 +16,10 @@
 //! `settings push` is an export of one group's options and host configurations, which is applied to another. The file
 //! names members by their names, so it means the right servers there.
 
-pub(crate) mod apply; // the command, and its report
+pub(crate) mod apply; // the command, which goes on past the steps that fail, and its report
 mod execute; // makes one change
 pub(crate) mod export; // the present state as a file
 pub mod file; // the format (pure)
 pub mod plan; // compares a file with a group (pure)
 pub mod present; // reads what a group has
 pub(crate) mod push; // `settings push`
-mod run; // executes plans, and goes on past the steps that fail

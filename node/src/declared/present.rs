@@ -3,13 +3,12 @@
 use super::file::{Declared, PartitionTable};
 use crate::command::diagnose::audit::uses::recorded_uses;
 use crate::command::key::creation::traits::parse_id;
-use crate::command::key::fingerprint;
+use crate::command::key::show::fetch_fingerprints;
 use crate::command::prelude::*;
 use keyraft::operations::Records;
-use keyraft_core::domain::machine_client;
 use keyraft_core::domain::{
     ApprovalRules, AttributeType as A, AttributeValue as V, ClientRole, Feature, KeyFingerprint, ObjectClass,
-    OperatorRole, Principal, RING_ID_PREFIX, Resource, Retired, RingVersion, RuleScope,
+    OperatorRole, Principal, RING_ID_PREFIX, Resource, Retired, RingVersion, RuleScope, machine_client,
 };
 use keyraft_protocol::{ClientRow, GroupSettings, PartitionRow, QuotaRow, RecordedUses};
 use std::collections::BTreeSet;
@@ -210,7 +209,7 @@ impl Contents {
     }
 
     async fn read_fingerprints(&mut self, objects: &Objects<'_>, ids: Vec<ObjectId>) -> Result<()> {
-        let found = fingerprint::fetch(objects, &ids).await?;
+        let found = fetch_fingerprints(objects, &ids).await?;
         self.fingerprints = ids.into_iter().zip(found).collect();
         Ok(())
     }

@@ -13,7 +13,6 @@
 
 pub(crate) mod ciphers; // encryption and encapsulation
 mod creation; // generates, imports and finds keys
-mod jose; // JOSE algorithms and JSON Web Keys
 pub(crate) mod key;
 pub(crate) mod key_spec;
 pub(crate) mod key_type;

@@ -2,8 +2,7 @@
 
 use super::file::{BackupRestore, temporary_token, verify_backup};
 use crate::command::key::existence::{Wanted, presence, with_label};
-use crate::command::key::lookup::{KeyName, parse_key_name};
-use crate::command::key::selection::{is_one_key, label_of};
+use crate::command::key::lookup::{KeyName, is_one_key, label_of, parse_key_name};
 use crate::command::prelude::*;
 use crate::process;
 use crate::secret::fill_random;

@@ -8,20 +8,16 @@ mod contents; // `backup verify` and `backup list`
 mod create; // `backup create`
 pub(crate) mod file; // opens and describes a backup
 mod keys; // `backup restore --key`
-mod origin; // checks a backup without the recovery key
 pub(crate) mod restore; // `backup restore` of a whole group
-mod series; // `backup create --keep`
-mod stream; // backups on standard input and output
 
 pub use contents::compare_backups;
 
 use super::ceremony::fingerprints::FingerprintPrefix;
 use super::prelude::*;
-use contents::inspect;
-use create::create_backup;
+use contents::{Trusted, inspect};
+use create::{create_backup, create_in};
 use file::{BackupFile, BackupRestore};
 use keys::restore_keys;
-use origin::Trusted;
 use restore::restore_group;
 
 /// Write, verify and list backups, and restore keys or the whole group
@@ -115,7 +111,7 @@ impl Action for BackupCommand {
                 let written = create_backup(client, file, global.operator.is_some(), global.json).await?;
                 with_problem(written.view, written.unconfirmed, global.json)
             }
-            Self::Create { file, keep: Some(keep) } => series::create_in(client, file, *keep, global).await,
+            Self::Create { file, keep: Some(keep) } => create_in(client, file, *keep, global).await,
             Self::Verify { options, ask_group: true, .. } => {
                 let keys = client.request(typed::backup_keys()).await?;
                 inspect(options, false, &Trusted::Members(client.status().await?.group, keys)).await

@@ -1,7 +1,6 @@
 //! `status`.
 
-use crate::command::key::fingerprint::add_to_list;
-use crate::command::key::list::list_keys;
+use crate::command::key::show::{add_to_list, list_keys};
 use crate::command::prelude::*;
 use crate::status::show;
 use keyraft::Verdict;

@@ -1,8 +1,7 @@
 //! `key delete`, `key restore` and `key purge`.
 
 use super::existence::check_labels_are_free;
-use super::lookup::{KeyLookup, KeyName, parse_key_name};
-use super::selection::ids_of;
+use super::lookup::{KeyLookup, KeyName, ids_of, parse_key_name};
 use crate::cli::confirmation::should_ask;
 use crate::command::prelude::*;
 use crate::output::{describe_object, describe_objects};

@@ -16,7 +16,7 @@
 //! What follows from that is up to the command and its options. The answer is out of date as soon as it is read, so
 //! creations and imports carry a condition, with which the group refuses them if a further namesake has appeared.
 
-use super::selection::label_of;
+use super::lookup::label_of;
 use crate::command::prelude::*;
 use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::{

@@ -1,7 +1,6 @@
 //! `key lock`. The change cannot be undone, so it is made only where it locks the key.
 
-use super::lookup::{KeyLookup, KeyRole};
-use super::selection::ids_of;
+use super::lookup::{KeyLookup, KeyRole, ids_of};
 use crate::cli::confirmation::should_ask;
 use crate::command::prelude::*;
 use crate::output::{describe_object, describe_objects};

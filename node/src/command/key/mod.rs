@@ -1,29 +1,21 @@
 //! `key`: the commands for the keys of one partition.
 
 mod adopt; // `key adopt`
-mod cipher; // `key encrypt` and `key decrypt`
-pub(super) mod copy; // `key copy`
-mod create; // `key create`
-pub(crate) mod creation; // what `key create` and `key import` share
+mod cipher; // `key encrypt`, `decrypt`, `encapsulate` and `decapsulate`
+pub(super) mod copy; // `key copy` and `key move`
+pub(crate) mod creation; // `key create`, and what `key import` shares with it
 mod csr; // `key csr`
 mod deletion; // `key delete`, `key restore` and `key purge`
-mod encapsulation; // `key encapsulate` and `key decapsulate`
 pub(crate) mod existence; // whether a partition already has an object
-pub(crate) mod fingerprint; // the fingerprints in `key show` and `key list`
 mod import; // `key import`
-pub(super) mod list; // `key list`
 mod lock; // `key lock`
-pub(crate) mod lookup; // finds a key by id or label
-mod move_key; // `key move`
+pub(crate) mod lookup; // finds a key by id or label, with the objects that belong to it
 pub(crate) mod operations; // what the uses of a key share
-mod protection; // `key protect` and `key unprotect`
+mod protection; // `key protect`, `unprotect`, `restrict`, `trust` and `distrust`
 mod release; // `key release`
-mod restrict; // `key restrict`
-pub(crate) mod selection; // which objects belong to one key (pure)
-mod show; // `key show`
+pub(crate) mod show; // `key show` and `key list`
 mod signature; // `key sign` and `key verify`
 mod token_import; // `key import` of a SoftHSM token
-mod trust; // `key trust` and `key distrust`
 
 use super::prelude::*;
 use crate::cli::help::Help;
@@ -41,10 +33,10 @@ pub struct KeyCommand {
 commands! {
     /// The verbs of `key`.
     pub enum Key {
-        Create(create::KeyCreate),
+        Create(creation::KeyCreate),
         Import(import::KeyImport),
         Adopt(adopt::KeyAdopt),
-        List(list::KeyList),
+        List(show::KeyList),
         Show(show::KeyShow),
         Delete(deletion::KeyDelete),
         Restore(deletion::KeyRestore),
@@ -52,10 +44,10 @@ commands! {
         Lock(lock::KeysToLock),
         Protect(protection::KeyProtect),
         Unprotect(protection::KeyUnprotect),
-        Restrict(restrict::KeyRestrict),
-        Trust(trust::KeyTrust),
-        Distrust(trust::KeyDistrust),
-        Move(move_key::KeyMove),
+        Restrict(protection::KeyRestrict),
+        Trust(protection::KeyTrust),
+        Distrust(protection::KeyDistrust),
+        Move(copy::KeyMove),
         Copy(copy::KeyCopy),
         Release(release::KeyRelease),
         Csr(csr::KeyCsr),
@@ -63,8 +55,8 @@ commands! {
         Verify(signature::KeyVerify),
         Encrypt(cipher::KeyEncrypt),
         Decrypt(cipher::KeyDecrypt),
-        Encapsulate(encapsulation::KeyEncapsulate),
-        Decapsulate(encapsulation::KeyDecapsulate),
+        Encapsulate(cipher::KeyEncapsulate),
+        Decapsulate(cipher::KeyDecapsulate),
     }
 }
 

@@ -1,12 +1,16 @@
-//! `key show`.
+//! `key show` and `key list`, with the fingerprints of keys.
 
-use super::fingerprint::add_to_object;
-use super::lookup::{KeyLookup, KeyRole};
+use super::lookup::{KeyLookup, KeyRole, ids_of, other_partitions, partition_options};
+use crate::command::own_lists;
 use crate::command::prelude::*;
 use crate::encoding;
 use crate::output::name_value_table;
-use keyraft_core::domain::{AttributeType, AttributeValue, KeyAlgorithm, ObjectClass};
+use keyraft_core::domain::{
+    AttributeType, AttributeValue, KeyAlgorithm, KeyFingerprint, NoFingerprint, ObjectClass,
+};
 use serde_json::Value;
+
+// `key show`.
 
 /// Show a key with its attributes
 #[derive(Debug, Args)]
@@ -120,6 +124,126 @@ fn show_object(row: &ObjectRow, is_protected: bool) -> CommandOutput {
 fields! {
     struct Pem { pem: String }
     struct Readable { attributes: serde_json::Map<String, Value> }
+}
+
+// `key list`.
+
+/// List keys
+#[derive(Debug, Args)]
+pub struct KeyList {
+    /// Only keys with this label
+    #[arg(long)]
+    label: Option<String>,
+    /// Maximum number of keys
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    limit: u32,
+    /// List the deleted keys that can be restored
+    #[arg(long)]
+    deleted: bool,
+}
+
+impl Action for KeyList {
+    const TASK: Task = Task::Everyday(1);
+    const EXAMPLES: &[&str] = &["key list --partition ca"];
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        let (Self { label, limit: max, deleted }, objects) = (self, client.objects()?);
+        let mut view = list_keys(&objects, label.as_deref(), *max as usize, *deleted).await?;
+        if global.json {
+            add_to_list(&objects, &mut view).await?;
+        }
+        // A label that exists is listed without a quorum, for which the note would wait.
+        let has_found_label = label.is_some() && view.json["objects"].get(0).is_some();
+        if global.partition.is_none()
+            && !has_found_label
+            && view.json["quorum"] != false
+            && !global.json
+            && let Some(options) = partition_options(&other_partitions(client, *deleted).await)
+        {
+            let keys = if *deleted { "deleted keys" } else { "keys" };
+            eprintln!("note: this is the partition 'default', and others have {keys}: use {options}");
+        }
+        Ok(view)
+    }
+}
+
+pub(crate) async fn list_keys(
+    objects: &Objects<'_>,
+    label: Option<&str>,
+    max: usize,
+    deleted: bool,
+) -> Result<CommandOutput> {
+    if deleted {
+        let (source, _) = own_lists::ask(*objects.requests(), own_lists::page(objects, label, None)).await?;
+        let mut rows = objects.deleted().await?;
+        rows.retain(|row| {
+            label.is_none_or(|label| row.record.bytes(AttributeType::LABEL) == label.as_bytes())
+        });
+        return Ok(source.describe(output::deleted_objects(&rows[..rows.len().min(max)], rows.len() > max)));
+    }
+    let (source, rows, more) = own_lists::list_objects(objects, label, max).await?;
+    let protected = objects.protected().await?;
+    let locks = objects.locks(&ids_of(&rows)).await?.unwrap_or_default();
+    Ok(source.describe(output::objects_with_locks(
+        &rows,
+        more,
+        |object| protected.binary_search(&object).is_ok(),
+        &locks,
+    )))
+}
+
+// Adds fingerprints to `key show` and `key list --json`.
+
+/// Adds the fingerprint of the object that `view` shows.
+pub(crate) async fn add_to_object(
+    objects: &Objects<'_>,
+    object: ObjectId,
+    view: &mut CommandOutput,
+) -> Result<()> {
+    for fingerprint in fetch_fingerprints(objects, &[object]).await? {
+        // A row of the table would break it into two lines.
+        view.text += &format!("\n\nfingerprint: {}", output::describe_fingerprint(&fingerprint));
+        add_fields(&mut view.json, output::FingerprintFields::new(&fingerprint));
+    }
+    Ok(())
+}
+
+/// Adds the fingerprints to the JSON of a list.
+pub(crate) async fn add_to_list(objects: &Objects<'_>, view: &mut CommandOutput) -> Result<()> {
+    let Some(rows) = view.json["objects"].as_array_mut() else { return Ok(()) };
+    let ids = Vec::from_iter(rows.iter().map(|row| ObjectId(row["object"].as_u64().unwrap_or_default())));
+    for (row, fingerprint) in rows.iter_mut().zip(fetch_fingerprints(objects, &ids).await?) {
+        add_fields(row, output::FingerprintFields::new(&fingerprint));
+    }
+    Ok(())
+}
+
+/// Asks the other members in sync for those that the first one's token has not computed.
+pub(crate) async fn fetch_fingerprints(
+    objects: &Objects<'_>,
+    ids: &[ObjectId],
+) -> Result<Vec<KeyFingerprint>> {
+    let needs_other_token = |found: &KeyFingerprint| matches!(found.value(), Err(NoFingerprint::Token(_)));
+    let mut all = objects.fingerprints(ids).await?;
+    if !all.iter().any(needs_other_token) {
+        return Ok(all);
+    }
+    // The rest of the output must not wait long for a member that has just failed.
+    let client = Requests { limit: objects.requests().limit.min(limits::ATTEMPT), ..*objects.requests() };
+    let members = client.status().await.map(|status| status.members).unwrap_or_default();
+    for member in members.iter().filter(|member| member.in_sync) {
+        let (missing, places): (Vec<ObjectId>, Vec<_>) =
+            ids.iter().copied().zip(&mut all).filter(|(_, found)| needs_other_token(found)).unzip();
+        let answers =
+            client.objects()?.at(Some(member.member)).fingerprints(&missing).await.unwrap_or_default();
+        for (place, answer) in places.into_iter().zip(answers) {
+            // A member that is behind does not know the key.
+            if answer.value() != Err(&NoFingerprint::Gone) {
+                *place = answer;
+            }
+        }
+    }
+    Ok(all)
 }
 
 #[cfg(test)]

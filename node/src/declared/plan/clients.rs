@@ -1,8 +1,9 @@
 //! Applications, the users of sockets, and their grants.
 
 use super::keys::parse_fingerprint;
+use super::partitions::parse_quotas;
 use super::tls_keys::{parse_certificate, parse_request};
-use super::{Application, Grants, Planned, Planner, Request, Subject, Verb, quotas, role_in};
+use super::{Application, Grants, Planned, Planner, Request, Subject, Verb, role_in};
 use crate::cli::global::default_partition;
 use crate::command::client::{parse_login, parse_overlap};
 use crate::command::prelude::*;
@@ -31,7 +32,7 @@ impl Planner<'_> {
             let who =
                 who.ok_or_else(|| at.invalid("use 1 to 64 characters of a-z, 0-9 and '-', or uid:N"))?;
             let grants = self.parse_grants(&at, table.grants.as_deref().unwrap_or_default())?;
-            let quotas = quotas::parse(&at.join("quotas"), &table.quotas, &Resource::ALL)?;
+            let quotas = parse_quotas(&at.join("quotas"), &table.quotas, &Resource::ALL)?;
             if let Some(name) = who.application() {
                 let client = self.parse_application(&at, name, table)?;
                 let row = group.clients.get(&client.name);

@@ -4,7 +4,7 @@ use super::{Planned, Planner, Request, Verb};
 use crate::command::key::creation::plan::{USAGES, attributes};
 use crate::command::key::creation::traits::{KeyTraits, Usage, parse_id};
 use crate::command::key::existence::{Presence, Wanted, presence};
-use crate::command::key::selection::public_key_of;
+use crate::command::key::lookup::public_key_of;
 use crate::command::key_ring::RingName;
 use crate::command::prelude::*;
 use crate::declared::file::{Fault, KeyPath, KeyTable, PartitionTable, RingTable};

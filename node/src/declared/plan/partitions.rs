@@ -1,17 +1,18 @@
-//! Partitions, their settings and their first PINs.
+//! Partitions with their settings and their first PINs, and the quotas of partitions and clients.
 
 use super::keys::Target;
-use super::quotas::{self, Quotas};
 use super::{Change, Planned, Planner, Request, Subject, Verb};
 use crate::cli::global::default_partition;
+use crate::cli::values::parse_quota;
 use crate::command::partition::{format_keep_deleted, parse_keep_deleted};
-use crate::declared::file::{KeyPath, PartitionTable};
+use crate::declared::file::{KeyPath, PartitionTable, Scalars};
 use crate::declared::present::{Contents, Partition};
 use keyraft_core::domain::{
-    ManagementChange, Name, PartitionChange, PartitionSettings, Resource, Role, UNLIMITED,
+    ManagementChange, Name, PartitionChange, PartitionSettings, Principal, Resource, Role, UNLIMITED,
 };
 use keyraft_core::limits::{PARTITION_NAME_MAX_BYTES, PARTITIONS_MAX};
 use keyraft_protocol::PartitionRow;
+use std::collections::BTreeMap;
 
 impl Planner<'_> {
     pub(super) fn put_partitions(&mut self) -> Planned {
@@ -31,7 +32,7 @@ impl Planner<'_> {
         let existing = self.group.partitions.get(name);
         let (row, contents) = (existing.map(|it| &it.row), existing.map_or(&empty, |it| &it.contents));
         let resources = [Resource::Objects, Resource::Bytes, Resource::Calls];
-        let quotas = quotas::parse(&at.join("quotas"), &table.quotas, &resources)?;
+        let quotas = parse_quotas(&at.join("quotas"), &table.quotas, &resources)?;
         let kept_quota =
             row.filter(|_| !self.context.prune).and_then(|row| row.quotas.get(&Resource::Objects));
         let objects_max = quotas.get(&Resource::Objects).or(kept_quota).copied().unwrap_or(UNLIMITED);
@@ -97,7 +98,7 @@ impl Planner<'_> {
         let seconds = self.retention(name)?.or(self.retention(&default_partition())?).unwrap_or_default();
         let parts = [
             format!("keep_deleted {}", format_keep_deleted(seconds)),
-            quotas::describe(&quotas, |_| UNLIMITED),
+            describe_quotas(&quotas, |_| UNLIMITED),
         ];
         let change = Verb::Create.of("partition", name, parts.join(", ").trim_end_matches(", "));
         let settings = PartitionSettings { keep_deleted_seconds: Some(seconds), quotas };
@@ -125,7 +126,7 @@ impl Planner<'_> {
         for (verb, quotas) in [(Verb::Change, declared), (Verb::Remove, others)] {
             if !quotas.is_empty() {
                 let change =
-                    verb.of("quotas", format!("partition:{}", row.name), quotas::describe(&quotas, old));
+                    verb.of("quotas", format!("partition:{}", row.name), describe_quotas(&quotas, old));
                 let settings = PartitionSettings { keep_deleted_seconds: None, quotas };
                 self.change_partition(change, &row.name, PartitionChange::Set(settings));
             }
@@ -149,5 +150,77 @@ impl Planner<'_> {
 
     pub(super) fn change_partition(&mut self, change: Change, name: &Name, request: PartitionChange) {
         self.manage(change, ManagementChange::Partition(name.clone(), request));
+    }
+}
+
+// Reads quotas, and sets those of clients.
+
+pub(super) type Quotas = BTreeMap<Resource, u64>;
+
+pub(super) fn parse_quotas(at: &KeyPath, table: &Scalars, resources: &[Resource]) -> Planned<Quotas> {
+    let quotas = table.iter().map(|(name, value)| {
+        let Some(resource) = resources.iter().find(|resource| resource.to_string() == *name) else {
+            return Err(at
+                .join(name)
+                .invalid(format!("the quotas are {}", crate::output::names(resources).join(", "))));
+        };
+        Ok((*resource, parse_quota(*resource, &value.to_string()).map_err(|why| at.join(name).invalid(why))?))
+    });
+    quotas.collect()
+}
+
+fn describe_quotas(quotas: &Quotas, old: impl Fn(Resource) -> u64) -> String {
+    let text = |quota| if quota == UNLIMITED { "unlimited".into() } else { format!("{quota}") };
+    let parts =
+        quotas.iter().map(|(resource, new)| format!("{resource} {} -> {}", text(old(*resource)), text(*new)));
+    Vec::from_iter(parts).join(", ")
+}
+
+impl Planner<'_> {
+    fn declared_defaults(&self) -> Planned<Quotas> {
+        parse_quotas(&KeyPath::of("default_quotas"), &self.file.default_quotas, &Resource::ALL)
+    }
+
+    pub(super) fn set_default_quotas(&mut self) -> Planned {
+        let (group, mut declared) = (self.group, self.declared_defaults()?);
+        let others = group.own_quotas(None).into_keys().filter(|resource| !declared.contains_key(resource));
+        let initial = others.map(|resource| (resource, resource.initial_quota())).collect();
+        declared.retain(|resource, quota| *quota != group.quota(None, *resource));
+        self.set_quotas(Verb::Change, None, declared);
+        self.set_quotas(Verb::Remove, None, initial);
+        Ok(())
+    }
+
+    /// The group does not tell a client's own quota from an equal default, so a declared one is also set whenever that
+    /// default changes.
+    pub(super) fn set_client_quotas(&mut self, who: &Principal, mut declared: Quotas) -> Planned {
+        let (group, defaults, prune) = (self.group, self.declared_defaults()?, self.context.prune);
+        let (own, old) = (group.own_quotas(Some(who)), |resource| group.quota(Some(who), resource));
+        let next_default = |resource: Resource| {
+            let undeclared = if prune { resource.initial_quota() } else { group.quota(None, resource) };
+            defaults.get(&resource).copied().unwrap_or(undeclared)
+        };
+        let others = own.keys().filter(|resource| !declared.contains_key(resource));
+        let others: Quotas = others.map(|resource| (*resource, next_default(*resource))).collect();
+        if !others.is_empty() {
+            let change = Verb::Remove.of("quotas", who, describe_quotas(&others, old));
+            self.manage(change, ManagementChange::ResetQuotas(Some(who.clone())));
+        }
+        // A reset also removes the declared ones.
+        if others.is_empty() || !prune {
+            declared.retain(|resource, quota| {
+                *quota != old(*resource) || !own.contains_key(resource) && *quota != next_default(*resource)
+            });
+        }
+        self.set_quotas(Verb::Change, Some(who), declared);
+        Ok(())
+    }
+
+    fn set_quotas(&mut self, verb: Verb, who: Option<&Principal>, quotas: Quotas) {
+        if !quotas.is_empty() {
+            let detail = describe_quotas(&quotas, |resource| self.group.quota(who, resource));
+            let change = verb.of("quotas", who.map_or("default", |who| &who.0), detail);
+            self.manage(change, ManagementChange::SetQuotas { client: who.cloned(), quotas });
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Sorts the content of a file into keys with their certificates, and names them. Pure.
 
 use super::traits::KeyTraits;
-use crate::command::key::selection::certified_key;
+use crate::command::key::lookup::certified_key;
 use crate::exit::{CommandError, Result};
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{KeyAlgorithm, ObjectClass};

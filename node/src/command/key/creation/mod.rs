@@ -2,14 +2,14 @@
 //! and let the group execute it on the condition that no further such object has appeared.
 
 pub(super) mod entries; // keys with their certificates (pure)
-pub(super) mod libp11; // a warning about OpenSSL's engine
 pub(crate) mod plan; // names, and what exists already (pure)
 pub(crate) mod traits; // the attributes on the command line
 
 use super::existence::Contents;
-use super::selection::{ids_of, public_key_of};
+use super::lookup::{ids_of, public_key_of};
 use crate::command::prelude::*;
 use crate::output::describe_object;
+use cryptoki_sys::{CKK_EC, CKK_RSA, CKO_PRIVATE_KEY};
 use entries::Entry;
 use keyraft_client::objects::NewObject;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyAlgorithm, ObjectClass};
@@ -93,7 +93,7 @@ impl Creation<'_> {
             let protected =
                 if plan.present.is_empty() { Vec::new() } else { self.objects.protected().await? };
             if let Some(created) = self.execute(&plan, &existing.condition).await? {
-                libp11::warn(&self.objects, &created).await;
+                warn_of_libp11(&self.objects, &created).await;
                 return Ok(self.report(entries, &plan, created, &protected));
             }
         }
@@ -119,7 +119,7 @@ impl Creation<'_> {
             self.warnings.push(format!("it is unknown whether the label or the id was in use: {failure}"));
         }
         let plan = Plan::new(entries, self.traits, &existing.rows);
-        libp11::warn(&self.objects, &created).await;
+        warn_of_libp11(&self.objects, &created).await;
         Ok(self.report(entries, &plan, created, &[]))
     }
 
@@ -204,7 +204,7 @@ impl Creation<'_> {
             ));
         }
         if self.traits.protect {
-            self.warnings.extend(super::restrict::extractable_warnings(&rows));
+            self.warnings.extend(super::protection::extractable_warnings(&rows));
         }
         let is_protected =
             |object| protected.contains(&object) || self.traits.protect && new.contains(&object);
@@ -225,4 +225,57 @@ impl Creation<'_> {
 
 fields! {
     struct Created { notes: Vec<String>, created: Vec<ObjectId> }
+}
+
+/// Create a key on every token
+#[derive(Debug, Args)]
+pub struct KeyCreate {
+    /// Key type: aes:128, aes:192, aes:256, secret:N (bytes), hmac-HASH or hmac-HASH:N (such as hmac-sha256),
+    /// rsa:2048, rsa:3072, rsa:4096, rsa:N (up to 8192), ec:p256, ec:p384, ec:p521, ec:secp256k1,
+    /// ec:brainpoolP256r1, ec:brainpoolP384r1, ec:brainpoolP512r1, ed25519, ed448, x25519, x448, ml-dsa:44,
+    /// ml-dsa:65, ml-dsa:87, ml-kem:512, ml-kem:768, ml-kem:1024, or
+    /// slh-dsa:HASH-SIZE with sha2 or shake, and 128s, 128f, 192s, 192f, 256s or 256f (s: smaller signatures, f:
+    /// faster). Also rsa:1024 if the group's option weak_keys is allow
+    #[arg(value_name = "KIND")]
+    pub algorithm: KeyAlgorithm,
+    #[command(flatten)]
+    pub traits: KeyTraits,
+}
+
+impl Action for KeyCreate {
+    const TASK: Task = Task::Everyday(3);
+    const EXAMPLES: &[&str] = &["key create ec:p256 --label web --if-absent"];
+
+    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+        generate(client, self.algorithm, &self.traits).await
+    }
+}
+
+// libp11 0.4.12, OpenSSL's PKCS#11 engine in Debian 12, finds no key at all in a token that has one of a type it lacks.
+
+const KNOWN_TYPES: [u64; 2] = [CKK_RSA, CKK_EC];
+
+/// Warns on standard error if a new key hides others of its partition from the engine.
+pub(crate) async fn warn_of_libp11(objects: &Objects<'_>, created: &[ObjectRow]) {
+    if let Some(warning) = libp11_warning(objects, created).await {
+        eprintln!("warning: {warning}");
+    }
+}
+
+/// The key exists, so errors are ignored.
+async fn libp11_warning(objects: &Objects<'_>, created: &[ObjectRow]) -> Option<String> {
+    let private_keys = created.iter().filter(|row| row.class == ObjectClass::PrivateKey);
+    let unknown =
+        private_keys.filter_map(|row| row.algorithm).find(|kind| !KNOWN_TYPES.contains(&kind.key_type()))?;
+    for known in KNOWN_TYPES {
+        let template = [(A::CLASS, V::Number(CKO_PRIVATE_KEY)), (A::KEY_TYPE, V::Number(known))].into();
+        if !objects.find(&template, None).await.ok()?.0.is_empty() {
+            return Some(format!(
+                "beside a key of type {unknown}, OpenSSL's engine libp11 0.4.12 finds none of this partition's RSA and EC \
+                 keys, so a program such as nginx fails at its next start. Move the key to another partition, or set \
+                 list_rsa_and_ec_only = true in the client.toml of such programs"
+            ));
+        }
+    }
+    None
 }

@@ -3,7 +3,7 @@
 use super::entries::Entry;
 use super::traits::{KeyTraits, Usage};
 use crate::command::key::existence::{Wanted, are_searched_together, presence};
-use crate::command::key::selection::{label_of, was_imported_with};
+use crate::command::key::lookup::{label_of, was_imported_with};
 use crate::encoding::hex;
 use crate::output::describe_object;
 use keyraft_client::objects::NewObject;

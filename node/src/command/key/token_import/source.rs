@@ -1,7 +1,7 @@
 //! What each object of a SoftHSM token becomes in a group. Pure.
 
 use crate::command::key::existence::Wanted;
-use crate::command::key::selection::certified_key;
+use crate::command::key::lookup::certified_key;
 use crate::command::prelude::*;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, ObjectClass};
 use keyraft_custody::check_values::{encrypt_zeros, sha1};

@@ -2,7 +2,7 @@
 
 use super::source::{Plan, Source};
 use crate::command::key::existence::{Contents, Wanted, presence, with_label};
-use crate::command::key::selection::ids_of;
+use crate::command::key::lookup::ids_of;
 use crate::command::prelude::*;
 use crate::output::describe_object;
 use keyraft_core::domain::AttributeType as A;
