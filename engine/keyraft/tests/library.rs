@@ -58,6 +58,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 fn options(dir: &Path, name: &str) -> MemberOptions {
+    keyraft_token::use_test_keys();
     let port = ports::free_port();
     MemberOptions::new(dir.join(name), format!("127.0.0.1:{port}"))
         .without_recovery_key()

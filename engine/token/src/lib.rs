@@ -57,7 +57,7 @@ use device::ffi as backend;
 #[cfg(feature = "test-hooks")]
 use model::backend;
 #[cfg(feature = "test-hooks")]
-pub use model::{ModelToken, TokenFault};
+pub use model::{ModelToken, TokenFault, use_test_keys};
 
 pub use checks::finding::{Finding, RefusedCall, Verdict};
 pub use device::creation::{finish_initialize, initialize, refuse_existing, unlock};

@@ -8,6 +8,7 @@ const SECRET: &str = "a long random secret that all peers share";
 
 #[tokio::test]
 async fn same_call_forms_a_group_and_brings_a_lost_or_removed_member_back() {
+    keyraft_token::use_test_keys();
     let dir = tempfile::tempdir().expect("creates a directory");
     let mut addresses = [(); 3].map(|()| format!("127.0.0.1:{}", ports::free_port()));
     addresses.sort();

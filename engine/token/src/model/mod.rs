@@ -18,6 +18,7 @@ mod session; // the PKCS#11 functions
 mod tests;
 mod workers; // executes tasks without threads
 
+pub use oaep::use_test_keys;
 pub(super) use oaep::{encrypt as encrypt_rsa, test_member_key};
 pub(super) use workers::ModelWorkers;
 

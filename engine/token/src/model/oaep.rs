@@ -9,6 +9,8 @@ use aws_lc_rs::rsa::{
 };
 use keyraft_core::key_encoding::{PrivateKey, PublicKey};
 use spki::der::{Reader, SliceReader};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use zeroize::Zeroizing;
 
 /// RSA-3072 keys (PKCS#1, DER), concatenated. They are public, and for tests only.
@@ -16,6 +18,8 @@ static PAIRS: &[u8] = include_bytes!("pairs.der");
 /// The number of keys: two for each member of the largest group.
 const PAIR_COUNT: usize = 64;
 const HASH_BYTES: usize = 20;
+
+static NEXT_TEST_KEY: OnceLock<AtomicUsize> = OnceLock::new();
 
 /// One of the keys as PKCS#8.
 pub(super) fn pair(index: usize) -> Option<Zeroizing<Vec<u8>>> {
@@ -29,9 +33,18 @@ pub(super) fn recovery_keys() -> impl Iterator<Item = Zeroizing<Vec<u8>>> {
     (PAIR_COUNT - 3..PAIR_COUNT).rev().filter_map(pair)
 }
 
-/// Key 0 or 1 of the real token with the number $KEYRAFT_TEST_TOKEN, because the search for primes would be half of the
-/// work of creating a group. None if the keys are used up.
+/// Gives each real token that this process creates from now on the next two keys, as long as they last. It is for tests whose
+/// members all run in one process.
+pub fn use_test_keys() {
+    NEXT_TEST_KEY.get_or_init(AtomicUsize::default);
+}
+
+/// Key 0 or 1 of the real token with the number $KEYRAFT_TEST_TOKEN, or the next one after [`use_test_keys`], because the
+/// search for primes would be half of the work of creating a group. None if the keys are used up.
 pub(in super::super) fn test_member_key(key: usize) -> Option<Zeroizing<Vec<u8>>> {
+    if let Some(next) = NEXT_TEST_KEY.get() {
+        return Some(next.fetch_add(1, Ordering::Relaxed)).filter(|index| *index < PAIR_COUNT).and_then(pair);
+    }
     let token: usize = std::env::var("KEYRAFT_TEST_TOKEN").ok()?.parse().ok()?;
     if token < PAIR_COUNT / 2 { pair(2 * token + key) } else { None }
 }
