@@ -70,7 +70,7 @@ impl KeyRestores {
                 .ok_or_else(|| refused("this group has no recovery key, and so no backups"))?,
             self_blob: smk.self_blob,
             cloning: self.keyring.transfer_mode(generation)?.cloning,
-            // The commands of older releases would take any object with the origin for the key.
+            // The commands of 0.3.0 read this field, and would take any object with the origin for the key.
             existing: vec![None; origins.len()],
         })
     }

@@ -155,7 +155,7 @@ impl Reads {
                 let names = [AttributeType::LABEL, AttributeType::PUBLIC_KEY_INFO];
                 !names.iter().any(|name| template.contains_key(name)) || objects.is_empty()
             }
-            // Modules of level 2 ask other members only after an error.
+            // The first attempt of a caller that knows other members fails, so that it asks one that has a quorum.
             _ => objects.is_empty() && call.ranked && call.tries == 1,
         };
         if needs_confirmation && !is_confirmed {
