@@ -103,11 +103,9 @@
 
 mod applied_state; // the applied state
 mod conflicts; // what the comparison of histories has found
-mod data_journal; // the changes of data objects, for the index of values
 mod disk_budget; // when space is freed, and when data is refused
 mod disk_keeper; // keeps the use of the disk within its bound
 mod error; // errors, and whether a retry helps
-mod fast_election; // faster elections after a crash
 mod force_new_cluster; // a new cluster epoch after a lost majority
 mod history_check; // compares the histories of members
 mod leader_transfers; // announced leadership transfers
@@ -131,8 +129,7 @@ mod tests;
 mod uncommitted; // objects whose entries are being committed
 mod voter_leases; // how long the leader may rely on its voters
 
-pub use applied_state::{AppliedState, ChangeSet};
-pub use data_journal::{DataEntry, DataJournal};
+pub use applied_state::{AppliedState, ChangeSet, DataEntry, DataJournal};
 pub use error::ConsensusError;
 pub use force_new_cluster::{SurvivingLog, read_surviving_log};
 pub use leader_transfers::LeaderTransfer;

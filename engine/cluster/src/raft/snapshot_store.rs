@@ -5,8 +5,7 @@
 //! to them, so they are pinned while they are written. The garbage collection announces what it is about to
 //! delete, so that nobody stores the same envelope at that moment.
 
-use super::applied_state::{AppliedState, ChangeSet};
-use super::data_journal::DataEntry;
+use super::applied_state::{AppliedState, ChangeSet, DataEntry};
 use crate::blocking;
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex};
 use keyraft_core::limits::DISK_SPARE_BYTES;

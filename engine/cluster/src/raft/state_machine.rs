@@ -1,7 +1,6 @@
 //! openraft's state machine: applies committed entries to the state, and creates snapshots of it.
 
-use super::applied_state::ChangeSet;
-use super::data_journal::DataEntry;
+use super::applied_state::{ChangeSet, DataEntry};
 use super::snapshot_store::{SnapshotStore, blocking};
 use crate::blocking;
 use futures::{Stream, StreamExt};

@@ -37,7 +37,6 @@
 //! vulnerabilities, and the priorities of its streams are only a recommendation. Applications in other languages load
 //! the PKCS#11 module, so they need no client for this protocol.
 
-mod caller_limits; // the limits of each kind of caller
 pub mod client_certificate; // the certificates of KMIP clients
 mod connection; // the requesting side of a connection
 mod connection_limits; // limits the connections of each kind of caller
@@ -50,7 +49,6 @@ mod monitored_stream; // reads and writes frames
 mod other_epoch; // calls the members from before a restore
 mod peer_auth; // checks that a called server is the member
 mod peer_links; // connections to other members
-mod permissions; // who may use a member's socket
 pub mod pki; // certificates
 mod random; // random bytes
 mod refusals; // logs refused callers
@@ -64,8 +62,7 @@ mod tls; // TLS configurations
 mod token_proof; // binds a connection to the member's token (pure)
 mod unix; // creates the Unix socket
 
-pub use caller_limits::check_open_files;
-pub use connection_limits::{CallInProgress, ConnectionSlot, Origin};
+pub use connection_limits::{CallInProgress, ConnectionSlot, Origin, check_open_files};
 pub use join::{JoinClient, Pinned};
 pub use keyraft_client::tls::Renewed;
 pub use keyraft_policy::Caller;
@@ -76,8 +73,7 @@ pub use random::random_bytes;
 pub use server::kmip::{KmipCertificate, KmipConfig, KmipListener};
 pub use server::{serve_tcp, serve_unix};
 pub use tcp_listeners::{TcpListeners, VirtualListeners, bind_tcp, is_address_missing};
-pub use tls::BackupSigner;
-pub use tls::own_certificate;
+pub use tls::{BackupSigner, own_certificate};
 pub use unix::{SOCKET_PATH_MAX_BYTES, bind_unix, check_socket_path, find_inaccessible_directory};
 
 use crate::envelope::EnvelopeKeys;

@@ -7,25 +7,14 @@
 
 mod capacity; // accepts and counts connections, and closes stale ones
 pub(super) mod kmip; // the KMIP port
-mod new_clients; // callers that this member may not know yet
-mod progress; // keepalives during long requests
 mod slot_server; // serves applications on separate threads
 
-use super::caller_limits::{CallerLimits, Ports, in_flight_max};
-use super::connection_limits::{ConnectionSlot, Origin, open_files_limit};
-use super::keepalive::ConnectionTable;
-use super::monitored_stream::{self, ActivityMonitor};
-use super::permissions::check_credentials;
-use super::pki::CertSubject;
-use super::refusals::{self, Refusals};
-use super::reply::{after_panic, encode};
-use super::slot_socket::SlotSocket;
-use super::tcp_listeners::TcpListeners;
-use super::token_proof::{Side, TokenProofs};
-use super::{Caller, ConnectionId, Handler, Identity, handshake, tls};
-use crate::envelope::EnvelopeKeys;
-use crate::timer::next_tick;
-use capacity::accept_all;
+use std::io;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
 use futures::FutureExt;
 use keyraft_client::tcp;
 use keyraft_client::tls_pipe::TlsSession;
@@ -33,16 +22,9 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::{ends_own_access, may_send};
 use keyraft_protocol::compat::Codec;
-use keyraft_protocol::frames::frame;
-use keyraft_protocol::frames::frame::{Frame, FrameError, NO_REQUEST, RequestFrame, ResponseFrame};
+use keyraft_protocol::frames::frame::{self, Frame, FrameError, NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::{ApiError, ApiResult, Channel, FailureKind, Hello, Request, Response};
-use progress::answer_with_keepalives;
 use rustls::ServerConfig;
-use std::io;
-use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Mutex, mpsc};
@@ -52,6 +34,23 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
+
+use super::connection_limits::{
+    CallerLimits, ConnectionSlot, Origin, Ports, in_flight_max, open_files_limit,
+};
+use super::keepalive::ConnectionTable;
+use super::monitored_stream::{self, ActivityMonitor};
+use super::pki::CertSubject;
+use super::refusals::{self, Refusals};
+use super::reply::{after_panic, encode};
+use super::slot_socket::SlotSocket;
+use super::tcp_listeners::TcpListeners;
+use super::token_proof::{Side, TokenProofs};
+use super::unix::check_credentials;
+use super::{Caller, ConnectionId, Handler, Identity, handshake, tls};
+use crate::envelope::EnvelopeKeys;
+use crate::timer::next_tick;
+use capacity::accept_all;
 
 static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
 
@@ -198,8 +197,7 @@ impl Server {
         let (mut reader, mut writer) = tokio::io::split(stream);
         let theirs =
             self.read_hello(&mut reader).await.map_err(|e| self.refusals.log_frame_error(&e, origin)).ok()?;
-        let mut checked =
-            new_clients::check_caller(&*self.handler, &self.hello, &theirs, subject.as_ref()).await;
+        let mut checked = check_caller(&*self.handler, &self.hello, &theirs, subject.as_ref()).await;
         let (mut ours, mut event) = (None, None);
         if let Ok(Caller::Member(_) | Caller::Recovering(_)) = checked
             && let Err(why) = handshake::check_group_level(&theirs, self.handler.group_level())
@@ -490,4 +488,54 @@ fn idle_refusal() -> Frame {
 
 async fn finish(calls: &mut JoinSet<()>) {
     while calls.join_next().await.is_some() {}
+}
+
+// An application or operator that this member does not know may have been added a moment ago. So its refusal is
+// final only at the read index.
+
+/// Like [`handshake::check_caller`], but catches up before it refuses an unknown application or operator.
+async fn check_caller(
+    handler: &dyn Handler,
+    ours: &Hello,
+    theirs: &Hello,
+    subject: Option<&CertSubject>,
+) -> ApiResult<Caller> {
+    let claimed = handshake::check_caller(ours, theirs, subject, |_| true)?;
+    let is_unknown_client = matches!(claimed, Caller::Application(_) | Caller::Operator(..))
+        && subject.is_some_and(|subject| !handler.admits(subject));
+    let is_certain = !is_unknown_client || handler.confirm_lists().await;
+    handshake::check_caller(ours, theirs, subject, |subject| handler.admits(subject)).map_err(|refusal| {
+        let refusal = subject.and_then(|subject| handler.suspension(subject)).unwrap_or(refusal);
+        if is_certain { refusal } else { ApiError { kind: FailureKind::NotInSync, ..refusal } }
+    })
+}
+
+// Tells callers that their requests are still in progress.
+
+impl Server {
+    async fn with_keepalives(&self, serving: impl Future<Output = ()>) {
+        tokio::select! {
+            () = serving => {}
+            () = self.connection_table.send_keepalives(|| self.handler.is_hung()) => {}
+        }
+    }
+}
+
+/// Waits for an answer. Meanwhile, applications and operators receive keepalives. Members use pings for
+/// that.
+async fn answer_with_keepalives<T>(
+    id: u64,
+    caller: &Caller,
+    queue: &mpsc::Sender<Frame>,
+    answer: impl Future<Output = T>,
+) -> T {
+    let (Caller::Application(_) | Caller::Operator(..)) = caller else { return answer.await };
+    tokio::pin!(answer);
+    loop {
+        match timeout(limits::WORKING_INTERVAL, &mut answer).await {
+            Ok(answer) => return answer,
+            // If the queue is full, the application already has something to read.
+            Err(_) => drop(queue.try_send(encode(id, ResponseFrame::Working))),
+        }
+    }
 }

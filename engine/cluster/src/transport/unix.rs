@@ -1,7 +1,6 @@
 //! The Unix socket for local clients. It is created so that no other user can access it, and never replaces
 //! the socket of a running member.
 
-use rustix::fs::{FlockOperation, flock};
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
@@ -9,7 +8,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixStream as Probe;
 use std::path::{Path, PathBuf};
+
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
+use rustix::fs::{FlockOperation, flock};
 use tokio::net::UnixListener;
+
+use super::Caller;
 
 /// The maximum length of a socket's path in the kernel, bytes.
 pub const SOCKET_PATH_MAX_BYTES: usize = 107;
@@ -108,6 +112,32 @@ fn remove_stale(path: &Path) -> io::Result<()> {
     }
 }
 
+// Who may use a member's socket.
+
+/// The caller behind a Unix socket.
+///
+/// # Errors
+/// The kernel does not report the user, or this user may not use the socket.
+pub(super) fn check_credentials(
+    credentials: io::Result<tokio::net::unix::UCred>,
+    allowed: &[u32],
+) -> ApiResult<Caller> {
+    let credentials = credentials.map_err(|e| {
+        ApiError::new(FailureKind::Forbidden, format!("the kernel does not report who connects: {e}"))
+    })?;
+    let (uid, own) = (credentials.uid(), rustix::process::geteuid().as_raw());
+    check_user(uid, own, allowed)?;
+    Ok(Caller::Local { uid, pid: credentials.pid(), is_operator: uid == 0 || uid == own })
+}
+
+fn check_user(uid: u32, own: u32, allowed: &[u32]) -> ApiResult<()> {
+    if uid == 0 || uid == own || allowed.contains(&uid) {
+        return Ok(());
+    }
+    let message = format!("user {uid} may not use this socket: run as the member's user or allow this one");
+    Err(ApiError::new(FailureKind::Forbidden, message))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -149,5 +179,17 @@ mod tests {
         let error = bind_unix(&dir.path().join("x".repeat(120)), false).expect_err("too long");
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
         assert!(error.to_string().contains("shorter"), "{error}");
+    }
+
+    #[test]
+    fn only_known_users_may_use_the_socket() {
+        for uid in [0, 1000, 1001] {
+            assert_eq!(check_user(uid, 1000, &[1001]), Ok(()), "{uid}");
+        }
+        for allowed in [&[][..], &[1001]] {
+            let failure = check_user(1002, 1000, allowed).expect_err("an unknown user");
+            assert_eq!(failure.kind, FailureKind::Forbidden);
+            assert!(failure.message.contains("1002"), "{failure}");
+        }
     }
 }

@@ -8,7 +8,6 @@ mod format; // the encoding of messages
 mod group; // the group that the tests use
 #[cfg(feature = "test-hooks")]
 mod model_disk; // the simulated disk
-mod rejected_messages; // messages that a member refuses
 mod snapshot_store; // checkpoints and garbage collection
 mod snapshots; // members that need a snapshot
 

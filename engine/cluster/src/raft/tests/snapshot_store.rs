@@ -1,7 +1,6 @@
 use super::fakes::MemoryStore;
 use super::samples;
-use crate::raft::applied_state::ChangeSet;
-use crate::raft::data_journal::DataEntry;
+use crate::raft::applied_state::{ChangeSet, DataEntry};
 use crate::raft::snapshot_store::SnapshotStore;
 use keyraft_core::domain::{ContentKey, LogIndex, PartitionId};
 use keyraft_state::store::{Checkpoint, Store};

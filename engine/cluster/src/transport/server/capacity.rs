@@ -4,8 +4,7 @@
 use super::Server;
 use crate::timer::ticks;
 use crate::transport::Caller;
-use crate::transport::caller_limits::CallerLimits;
-use crate::transport::connection_limits::{ConnectionLimits, ConnectionSlot, Origin};
+use crate::transport::connection_limits::{CallerLimits, ConnectionLimits, ConnectionSlot, Origin};
 use crate::transport::listener::{Listener, accept_until};
 use crate::transport::monitored_stream::ActivityMonitor;
 use futures::future::BoxFuture;

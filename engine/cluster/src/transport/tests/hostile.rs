@@ -1,5 +1,7 @@
 //! Unauthenticated callers, wrong certificates, invalid data, and peers that are slow or silent.
 
+use tokio::net::UnixStream;
+
 use super::*;
 
 async fn refusal_of(stream: &mut TlsStream<TcpStream>, hello: Hello) -> ApiError {
@@ -223,4 +225,197 @@ async fn connection_to_a_silent_peer_is_closed() {
     assert_eq!(lost.map(|_| ()), Err(LinkError::Lost));
     assert!(begun.elapsed() >= limits::SILENCE_MAX && begun.elapsed() < limits::SILENCE_MAX * 2);
     hung.abort();
+}
+
+// A copy of a member's certificate and TLS key, without the token that decrypts its envelope key.
+
+/// Sends a hello and a proof. Returns the answers up to the end of the connection or the answer to the first
+/// request.
+async fn open_with_proof(
+    stream: &mut TlsStream<TcpStream>,
+    channel: Channel,
+    proof: Option<Vec<[u8; 32]>>,
+) -> ResponseFrame<Response> {
+    send(stream, NO_REQUEST, &RequestFrame::Hello(Hello { channel, ..hello(CALLER) })).await;
+    match proof {
+        Some(proof) => send(stream, NO_REQUEST, &RequestFrame::Proof(proof)).await,
+        None => send(stream, 1, &RequestFrame::Request(raft(b"x"))).await,
+    }
+    receive(stream).await.expect("answered").1
+}
+
+fn not_proved(reply: &ResponseFrame<Response>) -> bool {
+    matches!(reply, ResponseFrame::Refused(failure) if failure.message.contains("does not prove that it has the group's envelope key"))
+}
+
+#[tokio::test]
+async fn a_copied_identity_is_refused_without_the_envelope_key() {
+    let (group, member) = start().await;
+    let mut copied = group.member(CALLER);
+    copied.envelope_keys = Some(envelope_keys(8));
+    let links = Links::new(copied.clone(), hello(CALLER), member.directory());
+    let why = refused(call_raft(&links, b"").await.expect_err("another envelope key"));
+    assert!(why.contains("does not prove that it has the group's envelope key"), "{why}");
+
+    let config = tls::mutual(&copied).expect("config");
+    let proofs = |stream: &TlsStream<TcpStream>, side| {
+        TokenProofs::new(&envelope_keys(7), stream.get_ref().1, side).expect("proofs").ours
+    };
+    let honest = member.connect_as_member(&group).await;
+    // A proof from another connection, the proof of the listener itself, and none.
+    let replayed = proofs(&honest, Side::Caller);
+    let mut stream = member.connect_tls(config.clone()).await;
+    assert!(not_proved(&open_with_proof(&mut stream, Channel::Calls, Some(replayed)).await));
+    let mut stream = member.connect_tls(config.clone()).await;
+    let reflected = proofs(&stream, Side::Listener);
+    assert!(not_proved(&open_with_proof(&mut stream, Channel::Calls, Some(reflected)).await));
+    for channel in [Channel::Heartbeat, Channel::Bulk, Channel::Calls, Channel::Slot] {
+        let mut stream = member.connect_tls(config.clone()).await;
+        assert!(not_proved(&open_with_proof(&mut stream, channel, None).await), "{channel:?}");
+    }
+    assert!(member.echo.callers.lock().is_empty(), "no request was handled");
+    drop(honest);
+    member.stop().await;
+}
+
+#[tokio::test]
+async fn a_member_with_a_new_token_may_only_ask_to_be_readmitted() {
+    let (group, member) = start().await;
+    let mut renewed = group.member(CALLER);
+    renewed.envelope_keys = None;
+    let links = Links::new(renewed, hello(CALLER), member.directory());
+    let forward = MemberRequest::Forward(Box::new(ClientRequest::Status));
+    for request in [raft(b"x"), Request::Member(forward), Request::Client(ClientRequest::Status)] {
+        let answer = links.call(SERVER, Channel::Calls, request, TIMEOUT).await;
+        let Ok(Response::Failed(failure)) = answer else { panic!("not refused: {answer:?}") };
+        assert_eq!(failure.kind, FailureKind::Forbidden);
+    }
+    assert!(member.echo.callers.lock().is_empty());
+    let request =
+        MemberRequest::RejoinWithNewToken(Box::new(JoinRequest::Prove { proof: vec![1], token: None }));
+    links.call(SERVER, Channel::Calls, Request::Member(request), TIMEOUT).await.expect("is answered");
+    assert_eq!(member.echo.callers.lock().as_slice(), [Caller::Recovering(CALLER)]);
+    // A removed member is refused too.
+    member.echo.removed.lock().insert(CALLER);
+    let renewed = Identity { envelope_keys: None, ..group.member(CALLER) };
+    let links = Links::new(renewed, hello(CALLER), member.directory());
+    let why = refused(call_raft(&links, b"").await.expect_err("removed"));
+    assert!(why.contains("is not a member of this group as this member knows it"), "{why}");
+    member.stop().await;
+}
+
+/// Other members send nothing to a process at a member's address that has only its identity file.
+#[tokio::test]
+async fn requests_are_not_sent_to_a_copied_identity() {
+    let (listener, config, links) = bare_listener().await;
+    let requests = Arc::new(AtomicUsize::new(0));
+    let request_count = requests.clone();
+    let impostor = tokio::spawn(async move {
+        loop {
+            let (stream, _) = listener.accept().await.expect("accepts");
+            let accepted = tokio_rustls::TlsAcceptor::from(config.clone()).accept(stream).await;
+            let mut stream = accepted.expect("handshake");
+            let read = async |stream: &mut TlsServer| {
+                monitored_stream::read::<RequestFrame<Request>, _>(stream, limits::FRAME_MAX_BYTES)
+                    .await
+                    .ok()
+                    .flatten()
+            };
+            let Some((_, RequestFrame::Hello(_))) = read(&mut stream).await else { panic!("no hello") };
+            let Some((_, RequestFrame::Proof(theirs))) = read(&mut stream).await else { panic!("no proof") };
+            // Sends the caller's own proof back.
+            for reply in [ResponseFrame::<Response>::Welcome(hello(SERVER)), ResponseFrame::Proof(theirs)] {
+                let frame = frame::encode(NO_REQUEST, &reply, limits::FRAME_MAX_BYTES).expect("encodes");
+                stream.write_all(&frame).await.expect("written");
+            }
+            stream.flush().await.expect("flushed");
+            if read(&mut stream).await.is_some() {
+                request_count.fetch_add(1, Ordering::SeqCst);
+            }
+        }
+    });
+    let why = refused(call_raft(&links, b"secret").await.expect_err("an impostor"));
+    assert!(why.contains("does not prove that it has the group's envelope key"), "{why}");
+    assert_eq!(requests.load(Ordering::SeqCst), 0, "no request reached it");
+    impostor.abort();
+}
+
+type TlsServer = tokio_rustls::server::TlsStream<TcpStream>;
+
+// Many callers, and the connections that they cannot use up.
+
+/// True if the peer has closed the connection.
+async fn is_closed(stream: &mut TcpStream) -> bool {
+    timeout(TIMEOUT, stream.read(&mut [0; 8])).await.is_ok_and(|read| read.unwrap_or(0) == 0)
+}
+
+#[tokio::test]
+async fn unauthenticated_callers_do_not_block_members() {
+    let log = CapturedLog::start();
+    let (group, member) = start().await;
+    let mut silent = Vec::new();
+    for _ in 0..2 * limits::CONNECTIONS_UNIDENTIFIED_MAX {
+        silent.push(TcpStream::connect(&member.address).await.expect("connects"));
+    }
+    // A member that has just started, without open connections.
+    assert_eq!(call_raft(&member.links(&group), b"in").await, Ok(b"in".to_vec()));
+    assert!(is_closed(&mut silent[0]).await, "the oldest was closed");
+    log.wait_for(Event::UnauthenticatedConnectionLimit, "127.0.0.1").await;
+
+    let mut joiners = Vec::new();
+    for _ in 0..limits::CONNECTIONS_EACH_UNAUTHENTICATED_MAX + 1 {
+        joiners.push(JoinClient::connect(&member.address, member.key()).await.expect("connects"));
+    }
+    let prove = || JoinRequest::Prove { proof: vec![1], token: None };
+    joiners[0]
+        .call(prove(), TIMEOUT)
+        .await
+        .expect_err("it was closed for the newest connection from its address");
+    joiners.last().expect("some").call(prove(), TIMEOUT).await.expect("the newest is answered");
+    assert_eq!(call_raft(&member.links(&group), b"in").await, Ok(b"in".to_vec()));
+    member.stop().await;
+}
+
+#[tokio::test]
+async fn unauthenticated_caller_needs_an_open_invitation() {
+    let (_, member) = start().await;
+    let prove = || JoinRequest::Prove { proof: vec![1], token: None };
+    let invited = JoinClient::connect(&member.address, member.key()).await.expect("connects");
+    member.echo.no_invitation.store(true, Ordering::Relaxed);
+    let no_invitation = JoinClient::connect(&member.address, member.key()).await.expect("connects");
+    no_invitation.call(prove(), TIMEOUT).await.expect("receives the reason why it may not join");
+    sleep(limits::UNAUTHENTICATED_LIFE_UNINVITED + Duration::from_millis(500)).await;
+    no_invitation.call(prove(), TIMEOUT).await.expect_err("its connection has expired");
+    invited.call(prove(), TIMEOUT).await.expect("it continues to join");
+    member.stop().await;
+}
+
+#[tokio::test]
+async fn applications_do_not_use_up_operator_connections() {
+    use rustix::process::{Resource::Nofile, Rlimit, getrlimit, setrlimit};
+    // Both ends of all connections exceed the usual soft limit of 1,024 files.
+    let maximum = getrlimit(Nofile).maximum;
+    setrlimit(Nofile, Rlimit { current: maximum, maximum }).expect("is permitted");
+    let (path, _, stop) = serve_socket();
+
+    let mut applications = Vec::new();
+    for _ in 0..limits::CONNECTIONS_EACH_APPLICATION_MAX {
+        let stream = UnixStream::connect(&path).await.expect("connects");
+        let opened = Connection::open(stream, &Hello::application(), PeerMonitor::Kernel, None).await;
+        applications.push(opened.expect("is accepted").0);
+    }
+    let stream = UnixStream::connect(&path).await.expect("connects");
+    let surplus = Connection::open(stream, &Hello::application(), PeerMonitor::Kernel, None).await;
+    assert!(matches!(surplus, Err(LinkError::Unreachable(why)) if why.contains("connections of user")));
+
+    // Idle connections of operators' own programs are closed for new ones.
+    let mut idle = Vec::new();
+    for _ in 0..limits::CONNECTIONS_OPERATORS_MAX + 1 {
+        idle.push(connect_operator(&path).await);
+    }
+    let operator = connect_operator(&path).await;
+    assert!(matches!(ask_status(&operator).await, Ok(Response::Client(Answer::Done))));
+    wait_until(|| !idle[0].is_open()).await;
+    assert!(applications.iter().all(Connection::is_open), "no application lost its connection");
+    stop.await;
 }

@@ -4,18 +4,14 @@
 mod applications; // applications with a certificate
 mod captured_log; // the log lines of a test
 mod hostile; // wrong certificates and invalid data
-mod many_callers; // limits of connections
 mod names;
-mod operators; // the end of their access
-mod proofs; // copied certificates
 
 use super::connection::{Connection, PeerMonitor};
 use super::token_proof::{Side, TokenProofs};
 use super::*;
 use captured_log::CapturedLog;
 use futures::FutureExt;
-use keyraft_core::domain::ApplicationName;
-use keyraft_core::domain::{ClusterEpoch, Generation, GroupId, LogIndex, Release};
+use keyraft_core::domain::{ApplicationName, ClusterEpoch, Generation, GroupId, LogIndex, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_custody::envelope::EnvelopeKey;

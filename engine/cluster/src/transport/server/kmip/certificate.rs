@@ -1,27 +1,30 @@
 //! What the KMIP port presents: certificates of the KMIP CA, or an operator's files. A new certificate applies to new
 //! connections.
 
-mod reload; // notices changed files
+use std::fmt::{self, Display};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
-use super::KmipConfig;
-use crate::transport::pki::{self, PkiError};
-use keyraft_core::bounded_read;
+use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits::CREDENTIALS_FILE_MAX_BYTES;
-use keyraft_core::text;
+use keyraft_core::{bounded_read, text};
+use keyraft_protocol::{Expiry, ExpiryKind};
 use parking_lot::Mutex;
 use rcgen::KeyPair;
-use reload::{ChangeStamp, change_stamp};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use std::fmt::{self, Display};
-use std::io;
-use std::path::Path;
-use std::sync::Arc;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use zeroize::Zeroizing;
+
+use super::KmipConfig;
+use crate::blocking::spawn_blocking;
+use crate::transport::pki::{self, PkiError};
 
 /// The certificates of a KMIP port.
 pub struct KmipCertificate {
@@ -122,4 +125,67 @@ fn read_certificate(chain_file: &Path, key_file: &Path) -> io::Result<CertifiedK
         warn!(code = Event::KmipBlocksUnused.code(), %blocks, "the KMIP port does not use all blocks of its files");
     }
     Ok(certified)
+}
+
+// Notices that an operator's files have changed, and reports when a certificate ends and why it was not replaced.
+
+/// How often a member looks whether the files of `kmip_certificate` and `kmip_key` have changed.
+const KMIP_FILES_POLL: Duration = Duration::from_secs(1);
+
+impl KmipCertificate {
+    /// Reads the operator's files again whenever they change. Never returns.
+    pub async fn reload_loop(&self, files: &(PathBuf, PathBuf)) {
+        let (mut seen, mut loaded) = (None, self.first_stamps);
+        loop {
+            let (chain, key) = files.clone();
+            let poll = spawn_blocking(move || {
+                let stamps = Some([&chain, &key].map(|path| change_stamp(path)));
+                // A file that is still being written may end after any certificate of its chain.
+                (stamps, (stamps == seen && stamps != loaded).then(|| read_certificate(&chain, &key)))
+            });
+            let (stamps, read) = poll.await.unwrap_or_default();
+            seen = stamps;
+            match read {
+                Some(Ok(certificate)) => {
+                    self.present(vec![certificate.into()]);
+                    loaded = stamps;
+                }
+                Some(Err(error)) => {
+                    self.report(format!("{error}. Repair the files, or the member will not start again"));
+                    loaded = None;
+                }
+                None => {}
+            }
+            tokio::time::sleep(KMIP_FILES_POLL).await;
+        }
+    }
+
+    /// Records why the certificate could not be replaced, and logs each reason once.
+    pub fn report(&self, why: String) {
+        if self.problem.lock().replace(why.clone()).as_ref() != Some(&why) {
+            warn!(code = Event::KmipCertificateKept.code(), %why, "the KMIP port cannot replace its certificate");
+        }
+    }
+
+    /// The ends of what the port presents, without the KMIP CA.
+    pub fn expiries(&self, me: MemberId) -> Vec<Expiry> {
+        let (kind, count) = match self.config.certificate {
+            Some(_) => (ExpiryKind::KmipOwn(me), usize::MAX),
+            None => (ExpiryKind::KmipPort(me), 1),
+        };
+        let presented = self.presented.borrow().first().cloned();
+        let chain = presented.iter().flat_map(|presented| &presented.cert).take(count);
+        chain.filter_map(|der| pki::kmip::expiry(kind, der).ok()).collect()
+    }
+
+    pub fn problem(&self) -> Option<String> {
+        self.problem.lock().clone()
+    }
+}
+
+/// Changes when a file is written or replaced, also behind a link or with its old modification time.
+type ChangeStamp = Option<(u64, u64, i64, i64)>;
+
+fn change_stamp(path: &Path) -> ChangeStamp {
+    path.metadata().ok().map(|file| (file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
 }
