@@ -42,16 +42,13 @@ pub mod store; // what Raft needs of a store
 mod tests; // scripts and properties
 mod values; // puts, deletes and revisions
 
-pub use access::Access;
-pub use access::applications::Applications;
-pub use access::clients::{ClientExpiry, ClientExpiryKind, Clients};
+pub use access::clients::{Applications, ClientExpiry, ClientExpiryKind, Clients};
 pub use access::kmip_authority::KmipAuthorityChange;
-pub use access::management_rejection::ManagementRejection;
 pub use access::operators::OperatorLimit;
 pub use access::partition_pins::{OldPin, PinId};
 pub use access::pins::{AttemptTag, Pin, PinChange, PinHash, Pins};
-pub use approvals::Approvals;
-pub use approvals::rejection::ApprovalRejection;
+pub use access::{Access, ManagementRejection};
+pub use approvals::{ApprovalRejection, Approvals};
 pub use command::rejection::Rejection;
 pub use command::requests::RequestTable;
 pub use command::{
@@ -59,10 +56,9 @@ pub use command::{
     FinalizationResult, NewObject, ObjectChange, Refusal, RequestContext, RequestState,
 };
 pub use history::{EntryDigest, History, Relation};
-pub use members::fencing::Fence;
-pub use objects::deleted::{Deleted, KeptMarks};
+pub use members::Fence;
+pub use objects::deleted::{Deleted, KeptMarks, KeptObject};
 pub use objects::erasure::Erasure;
-pub use objects::kept::KeptObject;
 pub use objects::quotas::{QuotaExceeded, Quotas};
 pub use partitions::grants::Grants;
 pub use partitions::partition_rejection::PartitionRejection;

@@ -2,7 +2,7 @@
 //!
 //! A command that timed out is run again with the same key and another request id. That changes nothing.
 
-use crate::access::applications::OldKeys;
+use crate::access::clients::OldKeys;
 use crate::{Rejection, State};
 use keyraft_core::domain::{
     ApplicationName, Certification, ClientRole, Fingerprint, LogIndex, Name, PartitionId, Principal,

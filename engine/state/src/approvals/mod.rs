@@ -4,14 +4,13 @@
 //! cannot invent one, and neither can the primary. Approvals are kept as the fingerprints of keys, and are counted anew
 //! each time: one ends with its key, and a stricter rule also holds for requests that are open already.
 
-mod entries; // which entries need approval
-pub(crate) mod rejection; // why an approval or an entry is rejected
 mod rules; // which rules an action has to satisfy
 #[cfg(test)]
 mod tests;
 
-use crate::apply::{Applied, malformed};
-use crate::{ApprovalRejection, CommandResult, Effects, Rejection, State};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_ASN1, RSA_PKCS1_2048_8192_SHA256, UnparsedPublicKey, VerificationAlgorithm,
 };
@@ -19,12 +18,14 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     Approval, ApprovalChange, ApprovalId, ApprovalRequest, ApprovalRules, ApprovalStatus, ApprovalStep,
     ClientId, Feature, Fingerprint, GuardedAction, Name, NewClient, PartitionChange, Principal, RuleProgress,
+    RuleScope,
 };
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_core::{codec, limits};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+
+use crate::apply::{Applied, malformed};
+use crate::{CommandResult, Effects, Rejection, State};
 
 /// Open requests of a group.
 const APPROVAL_REQUESTS_MAX: usize = 1024;
@@ -336,4 +337,54 @@ impl State {
             open.request.steps.iter().all(|step| step.action != resume)
         });
     }
+}
+
+// Why an approval, a rule or an entry that needs approval is rejected.
+
+/// The reason. The order of the variants is the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum ApprovalRejection {
+    /// An entry was not approved.
+    #[error("the operators have not approved this: {0}. See 'keyraft approval list'")]
+    Missing(Box<GuardedAction>),
+    /// The rule was removed while the request was on its way.
+    #[error("the approval rules have just changed: try again")]
+    NotNeeded,
+    #[error(
+        "request {0} is not open. It may have run, expired or been cancelled: see 'keyraft approval list'"
+    )]
+    NotOpen(ApprovalId),
+    /// The signer has no say.
+    #[error(
+        "this key is neither an approver's of request {0} nor a recovery key of the group: 'keyraft approval show {0}' \
+         names the approvers"
+    )]
+    NotAnApprover(ApprovalId),
+    /// The signature is for something else.
+    #[error(
+        "the signature does not fit request {0}: run 'keyraft approval approve {0}' again, with the folder of \
+         an approver or of an operator of the whole group"
+    )]
+    WrongSignature(ApprovalId),
+    /// The caller has neither made nor approved it.
+    #[error(
+        "only {1} can cancel request {0}, and you have no approval to take back. The request expires by itself"
+    )]
+    NotOwn(ApprovalId, Principal),
+    #[error("too many requests wait for approval: end some of yours with 'keyraft approval cancel'")]
+    TooManyRequests,
+    /// The key of such an operator lies on a server.
+    #[error("the operator '{0}' only creates backups, so it cannot approve: name another one")]
+    BackupOnly(Name),
+    /// There would be no way out.
+    #[error(
+        "the group has no recovery key, which is the only way out if approvers lose their keys: add one with \
+         'keyraft recovery-key add'"
+    )]
+    NoRecoveryKey,
+    /// A rule needs this operator.
+    #[error(
+        "without the operator '{0}', {1} would have too few approvers: first change its rule with 'keyraft approval set'"
+    )]
+    LastApprovers(Name, RuleScope),
 }

@@ -1,7 +1,7 @@
 //! Why the state machine rejects a command.
 
 use crate::PartitionRejection;
-use crate::access::management_rejection::ManagementRejection;
+use crate::access::ManagementRejection;
 use crate::objects::quotas::QuotaExceeded;
 use keyraft_core::domain::{
     ApplicationName, Generation, MemberId, ObjectId, Role, UnsupportedLevel, Version,

@@ -12,20 +12,20 @@
 pub(crate) mod backups; // the last backup
 pub(crate) mod deleted; // restores, purges and expires deleted objects
 pub(crate) mod erasure; // earlier versions of keys that members erase
-pub(crate) mod fips; // keys that members in FIPS mode may not hold
 pub(crate) mod ids; // reserves the ids of objects
-pub(crate) mod kept; // the bounds of the deleted objects that are kept
 pub(crate) mod quotas; // the quotas of clients
 pub(crate) mod tombstones; // the destroyed objects that KMIP clients can ask about
 pub(crate) mod writer; // creates, replaces and deletes objects
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keyraft_core::domain::{LogIndex, MemberId, ObjectId, PartialKeys, RequestId, UnsupportedReason};
+use keyraft_core::limits::FINALIZATIONS_PER_ENTRY_MAX;
 
 use crate::apply::{Applied, malformed, truncate_refusal};
 use crate::{
     CommandResult, Effects, Finalization, FinalizationResult, Object, Phase, Refusal, RequestState, State,
 };
-use keyraft_core::domain::{LogIndex, MemberId, ObjectId, PartialKeys, RequestId};
-use keyraft_core::limits::FINALIZATIONS_PER_ENTRY_MAX;
-use std::collections::{BTreeMap, BTreeSet};
 
 impl State {
     /// The exclusions of current members, with shortened reasons.
@@ -144,5 +144,37 @@ impl State {
             self.quotas.release_object(*id);
             self.partitions.unplace(*id);
         }
+    }
+}
+
+// Keeps keys that are not approved off the members in FIPS mode. The log says which keys these are, so members
+// with different editions of the table still reach the same state.
+
+impl State {
+    /// The exclusions of a key that is not approved.
+    pub(crate) fn fips_exclusions(&self) -> impl Iterator<Item = (MemberId, Refusal)> {
+        let reason = UnsupportedReason::NotApproved;
+        self.members()
+            .filter(|(_, row)| row.info.profile.fips)
+            .map(move |(member, _)| (member, Refusal { member, reason: reason.to_string() }))
+    }
+
+    /// Updates the exclusions of a member that has entered or left FIPS mode. Returns the objects concerned.
+    pub(crate) fn update_fips_exclusions(&mut self, member: MemberId) -> Vec<ObjectId> {
+        let Some(profile) = self.members.get(&member).map(|row| &row.info.profile) else { return Vec::new() };
+        let keys: Vec<_> =
+            self.objects.iter().filter_map(|(id, row)| Some((*id, row.not_approved?))).collect();
+        for (id, algorithm) in &keys {
+            let Some(object) = self.objects.get_mut(id) else { continue };
+            let support = match profile.fips {
+                true => Err(UnsupportedReason::NotApproved),
+                false => profile.supports(*algorithm, false),
+            };
+            match support {
+                Ok(()) => object.excluded.remove(&member),
+                Err(reason) => object.excluded.insert(member, Refusal { member, reason: reason.to_string() }),
+            };
+        }
+        keys.into_iter().map(|(id, _)| id).collect()
     }
 }

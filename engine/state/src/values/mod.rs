@@ -10,11 +10,21 @@
 //!
 //! Each member derives its index of names from the [`DataChange`]s that `apply` returns.
 
-mod revisions; // revisions, and the last writes of names
 #[cfg(test)]
 mod tests;
 
-pub use revisions::Revisions;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use imbl::OrdMap;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{
+    ClusterEpoch, ContentKey, Feature, Generation, GroupId, LogIndex, ManagementChange, ObjectClass,
+    ObjectId, PartitionChange, PartitionId, Revision, ValueOutcome,
+};
+use keyraft_core::limits::{FIRST_REVISIONS, FORCED_GAP, VALUE_BUCKETS, WIDE_GAP_MAX};
+use keyraft_core::mutant::{self, Mutant};
+use serde::{Deserialize, Serialize};
 
 use crate::apply::{Applied, malformed};
 use crate::command::FIRST_VERSION;
@@ -22,17 +32,8 @@ use crate::objects::writer::ObjectWriter;
 use crate::released::Rule;
 use crate::{
     Command, DeletionKind, Effects, FinalizationResult, NewObject, ObjectChange, Phase, Rejection,
-    RequestState, State,
+    RequestState, State, shared,
 };
-use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{
-    ClusterEpoch, ContentKey, Feature, Generation, LogIndex, ManagementChange, ObjectClass, ObjectId,
-    PartitionChange, PartitionId, ValueOutcome,
-};
-use keyraft_core::limits::VALUE_BUCKETS;
-use keyraft_core::mutant::{self, Mutant};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// A put or a delete, as the primary has decided it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -258,5 +259,126 @@ impl State {
         if self.group().is_some_and(|group| group.epoch > ClusterEpoch(1)) {
             self.revisions.skip(self.applied, self.object_ids.next.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         }
+    }
+}
+
+// What the state knows about values besides their objects: how log indexes become revisions, and which entries have last
+// changed which names.
+
+/// A restore takes a clock for no later than this many microseconds, in 2112, so that revisions stay exact in JSON.
+const REVISION_TIME_MAX: u64 = 1 << 52;
+/// The revisions that a restore skips at most if its clock is behind. As microseconds, that is 72 minutes.
+const REVISION_GAP_MAX: u64 = 1 << 32;
+
+/// Empty while the group awaits its upgrade. The order of the fields is the format of checkpoints.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revisions {
+    /// The entry at which revisions begin. Older objects count as written by it.
+    first: LogIndex,
+    /// A revision is a log index plus this. It differs between groups, and between two restores of one backup.
+    offset: u64,
+    /// The last put or delete in each bucket.
+    #[serde(deserialize_with = "shared::map")]
+    written: OrdMap<u16, LogIndex>,
+    #[serde(deserialize_with = "shared::map")]
+    marks: OrdMap<PartitionId, Marks>,
+    /// The last entry that has written a data object of any partition.
+    pub(crate) last_write: LogIndex,
+}
+
+/// The last entries that may have taken a name from a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Marks {
+    /// A value was deleted.
+    deleted: LogIndex,
+    /// Another command than a put or a delete has changed a data object, which may also have added a name.
+    other: LogIndex,
+    /// The same for a protected object.
+    protected: LogIndex,
+}
+
+impl Revisions {
+    /// The revision of an entry.
+    pub fn at(&self, index: LogIndex) -> Revision {
+        Revision(index.max(self.first).0 + self.offset)
+    }
+
+    /// The entry of a revision, which may lie ahead. None if it is older than the first revision.
+    pub fn index_of(&self, revision: Revision) -> Option<LogIndex> {
+        revision.0.checked_sub(self.offset).map(LogIndex).filter(|index| *index >= self.first)
+    }
+
+    /// The last entry that has changed a data object of a partition otherwise than by a put.
+    pub fn last_change_besides_puts(&self, partition: PartitionId) -> LogIndex {
+        let Marks { deleted, other, .. } = self.marks_of(partition);
+        deleted.max(other)
+    }
+
+    /// Gives all values the time in microseconds as their revision. No log grows by a million entries a second, so that is
+    /// above the revisions of every earlier history, also of those that this state knows nothing about. If the clock is
+    /// behind, the revisions still grow from this state's, and chance keeps two restores apart.
+    pub(crate) fn restart(&mut self, applied: LogIndex, now: UnixMillis, random: u64) {
+        let (skipped, time) = (self.at(applied).0, now.0.saturating_mul(1000).min(REVISION_TIME_MAX));
+        let first = match time > skipped.saturating_sub(FORCED_GAP).max(applied.0) {
+            true => time + random % 1000,
+            false => skipped + 1 + random % REVISION_GAP_MAX,
+        };
+        self.restart_at(applied, first - applied.0);
+    }
+
+    /// The same without a clock, for an entry that every member applies.
+    fn skip(&mut self, applied: LogIndex, random: u64) {
+        self.restart_at(applied, self.offset + 1 + random % WIDE_GAP_MAX);
+    }
+
+    fn restart_at(&mut self, first: LogIndex, offset: u64) {
+        *self = Self { first, offset, last_write: self.last_write, ..Self::default() };
+    }
+
+    fn begin(&mut self, first: LogIndex, last_write: LogIndex) {
+        (self.first, self.last_write) = (first, last_write);
+    }
+
+    fn choose_range(&mut self, group: GroupId) {
+        let Range { start, end } = FIRST_REVISIONS;
+        self.offset = start + u64::from_be_bytes(group.0) % (end - start);
+    }
+
+    /// True if the lookup of a name in the state at `basis` may have another result now. Only a protected object can keep an
+    /// unconditional put from becoming the value.
+    fn may_have_changed(
+        &self,
+        partition: PartitionId,
+        bucket: u16,
+        basis: LogIndex,
+        is_unconditional_put: bool,
+    ) -> bool {
+        let marks = self.marks_of(partition);
+        self.written.get(&bucket).is_some_and(|written| *written > basis)
+            || basis < if is_unconditional_put { marks.protected } else { marks.other }
+    }
+
+    fn note_write(&mut self, bucket: u16, index: LogIndex) {
+        self.written.insert(bucket, index);
+    }
+
+    fn note_delete(&mut self, partition: PartitionId, index: LogIndex) {
+        self.marks.entry(partition).or_default().deleted = index;
+    }
+
+    fn note_other_change(&mut self, partition: PartitionId, is_protected: bool, index: LogIndex) {
+        let marks = self.marks.entry(partition).or_default();
+        marks.other = index;
+        if is_protected {
+            marks.protected = index;
+        }
+    }
+
+    pub(crate) fn forget_partition(&mut self, partition: PartitionId) {
+        self.marks.remove(&partition);
+    }
+
+    fn marks_of(&self, partition: PartitionId) -> Marks {
+        self.marks.get(&partition).copied().unwrap_or_default()
     }
 }
