@@ -1,7 +1,6 @@
 //! Requests about host configurations, applications and operators.
 
-use super::Access;
-use super::partitions::partition_rows;
+use super::{Access, partition_rows};
 use crate::context::{rejection_failure, unexpected};
 use crate::transport::pki;
 use crate::transport::pki::{OperatorSubject, PkiError};

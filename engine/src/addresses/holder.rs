@@ -1,8 +1,8 @@
 //! The virtual addresses of one member. A round is [`Holder::prepare`], a request with [`Holder::offers`], and
 //! [`Holder::accept`] or [`Holder::note_no_answer`]. Times are arguments.
 
-use super::choice::choose_without_quorum;
-use super::host::AddressHost;
+use super::AddressHost;
+use super::lease_table::choose_without_quorum;
 use crate::pauses::Pauses;
 use keyraft_core::clock::BootTime;
 use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};

@@ -1,13 +1,13 @@
 //! The leases for virtual addresses that a primary has granted in its term. Pure: times are arguments.
 
-use super::choice::choose_holder;
-use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
-use keyraft_core::limits::{ADDRESS_LEASE_WAIT, ADDRESS_PREEMPT_DELAY};
-use keyraft_core::mutant::{self, Mutant};
-use keyraft_protocol::{AddressLeases, AddressOffer, LastLease, LeaseId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Instant;
+
+use keyraft_core::domain::{MemberId, VirtualAddress, WithoutQuorum};
+use keyraft_core::limits::{ADDRESS_LEASE_WAIT, ADDRESS_PREEMPT_DELAY};
+use keyraft_core::mutant::{self, Mutant};
+use keyraft_protocol::{AddressLeases, AddressOffer, AddressState, LastLease, LeaseId};
 
 /// What the primary of one term knows about the addresses.
 #[derive(Debug, Default)]
@@ -125,4 +125,33 @@ impl Row {
         self.free_at = now + ADDRESS_LEASE_WAIT;
         self.last_holder = Some(holder);
     }
+}
+
+// Which member should hold an address. Pure.
+
+/// The first ready member of the order. A holder that may not be preempted comes before it.
+pub(super) fn choose_holder(
+    address: &VirtualAddress,
+    ready: impl IntoIterator<Item = MemberId>,
+    not_preempted: Option<MemberId>,
+) -> Option<MemberId> {
+    let keeps = |member| not_preempted == Some(member);
+    let ranked = ready.into_iter().filter_map(|member| Some((!keeps(member), address.rank(member)?, member)));
+    ranked.min().map(|(.., member)| member)
+}
+
+/// The holder among members that reach each other, but no primary. An address never moves away from its only holder,
+/// because nothing would order the release and the takeover.
+pub(super) fn choose_without_quorum<'a>(
+    address: &VirtualAddress,
+    states: impl IntoIterator<Item = (MemberId, &'a AddressState)>,
+) -> Option<MemberId> {
+    let precedence = |state: &AddressState| match state {
+        AddressState::Held => Some(0),
+        AddressState::HeldWithoutQuorum => Some(1),
+        AddressState::Ready => Some(2),
+        AddressState::Unable(_) => None,
+    };
+    let key = |(member, state)| Some((precedence(state)?, address.rank(member)?, member));
+    states.into_iter().filter_map(key).min().map(|(.., member)| member)
 }

@@ -3,11 +3,8 @@
 //! [`keyraft_custody::admission`] has the handshake. Here its steps are combined with the log, the token and the CA. A
 //! member that cannot answer refers the joining one to a member that can.
 
-use super::Admission;
-use super::domain_changes::derive;
-use crate::context::{calls, in_sync_domains, internal, rejection_failure, token_failure, unexpected};
-use crate::telemetry::LogThrottle;
-use crate::transport::{ConnectionId, pki, random_bytes};
+use std::collections::{BTreeSet, HashMap};
+
 use keyraft_core::domain::{InviteId, LeaveReason, MemberId, MemberInfo, ServingRole, TokenReport};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
@@ -16,13 +13,21 @@ use keyraft_custody::admission::{
     MemberIdentity, Nonce, Proven, Secrets, verify_invite_proof,
 };
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, Delivery, FailureKind, JoinAnswer, JoinKind, JoinRequest, ProvenJoin,
+    Answer, ApiError, ApiResult, Delivery, Dependencies, FailureKind, JoinAnswer, JoinKind, JoinRequest,
+    ProvenJoin,
 };
-use keyraft_state::{Command, CommandResult, LockChange, Rejection, State, SyncState};
+use keyraft_state::{Command, CommandResult, LockChange, Phase, Rejection, State, SyncState};
 use parking_lot::Mutex;
-use std::collections::{BTreeSet, HashMap};
 use tracing::{info, warn};
 use zeroize::Zeroizing;
+
+use super::Admission;
+use super::domain_store::derive;
+use crate::blocking::spawn_blocking;
+use crate::context::{calls, in_sync_domains, internal, rejection_failure, token_failure, unexpected};
+use crate::keyring::{check_joining_token, find_dependencies, passes_by_value_implicitly};
+use crate::telemetry::LogThrottle;
+use crate::transport::{ConnectionId, pki, random_bytes};
 
 /// A join between its two steps.
 struct Pending {
@@ -414,5 +419,41 @@ impl Admission {
             None => "the group has no primary now: try again".to_string(),
         };
         Err(ApiError::new(FailureKind::NotPrimary { primary }, text))
+    }
+}
+
+// Whether a joining member's token supports the group's keys, and which keys only some members will have.
+
+impl Admission {
+    /// See [`check_joining_token`].
+    pub(super) async fn check_existing_keys(&self, kind: JoinKind, joiner: &MemberInfo) -> ApiResult<()> {
+        // After a start, the index of objects is complete only later than the state.
+        self.quorum.wait_read_index().await?;
+        let (pinned, keyring) = (self.cx.consensus.pin_applied(), self.keyring.clone());
+        let (index, joiner) = (self.index.clone(), joiner.clone());
+        let check = spawn_blocking(move || {
+            let state = &pinned.state;
+            let mut kept = keyring.kept_keys(state.deleted().kept_after(None))?;
+            if let JoinKind::NewToken(member) = kind
+                && let Some(old) = state.member(member)
+            {
+                kept.retain(|(_, entry)| entry.unsupported_by(&old.info.profile).is_none());
+            }
+            let needed = state.objects().filter(|(_, row)| match kind {
+                JoinKind::NewMember(_) => row.class.is_resident() && !matches!(row.phase, Phase::Deleting(_)),
+                JoinKind::NewToken(member) => row.is_held_by(member),
+            });
+            let keys = needed.filter_map(|(object, _)| Some((object, index.entry(object)?))).chain(kept);
+            let (partial_keys, needs_option) =
+                (state.options().partial_keys, passes_by_value_implicitly(state));
+            check_joining_token(&joiner.name, &joiner.profile, keys, partial_keys, needs_option)
+        });
+        check.await.map_err(internal)?
+    }
+
+    /// What depends on some of the members after an admission.
+    pub(super) async fn dependencies(&self) -> Option<Dependencies> {
+        let (state, index) = (self.cx.state.read(State::clone), self.index.clone());
+        spawn_blocking(move || find_dependencies(&state, &index, true, |_, _| false)).await.ok()
     }
 }

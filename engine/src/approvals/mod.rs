@@ -9,14 +9,10 @@
 //! does not fit any more if, for example, a client is replaced in the meantime. The keys of a partition without a rule
 //! need none of this, and stay usable without a quorum.
 
-mod expiry; // ends expired requests
 mod steps; // what a request asks for (pure)
 
-use crate::context::{Context, rejection_failure, truncated, unexpected};
-use crate::keyring::Keyring;
-use crate::objects::Objects;
-use crate::quorum::Quorum;
-use crate::router::Router;
+use std::sync::Arc;
+
 use futures::FutureExt;
 use keyraft_core::domain::{
     ApprovalChange, ApprovalId, ApprovalStatus, ApprovalStep, AttributeType, Feature, Fingerprint, ObjectId,
@@ -28,7 +24,14 @@ use keyraft_protocol::{
     ClientRequest, FailureKind, Guarded, InDoubt,
 };
 use keyraft_state::{Command, CommandResult, State};
-use std::sync::Arc;
+use tracing::debug;
+
+use crate::context::{Context, rejection_failure, truncated, unexpected};
+use crate::keyring::Keyring;
+use crate::objects::Objects;
+use crate::quorum::Quorum;
+use crate::router::Router;
+use crate::timer::next_tick;
 
 #[derive(derive_new::new)]
 pub(crate) struct Approvals {
@@ -180,5 +183,24 @@ impl Approvals {
                 objects.take(limits::OBJECTS_PER_PARTITION_CHANGE_MAX).filter_map(describe).collect();
             Box::new(ApprovalRow { status, objects })
         })))
+    }
+}
+
+// Ends expired requests. Most entries have no time, so the state machine would otherwise still accept the entry of a
+// step that was begun and has failed.
+
+impl Approvals {
+    pub async fn expire_requests_loop(self: Arc<Self>) {
+        loop {
+            next_tick(limits::APPROVAL_EXPIRY_INTERVAL).await;
+            let now = self.cx.clock.unix();
+            if self.cx.leads()
+                && self.cx.state.read(|state| state.approvals().has_expired(now))
+                && let Err(failure) =
+                    self.cx.propose(Command::Approval(now, ApprovalChange::Expire.into())).await
+            {
+                debug!(%failure, "the expiry of requests for approval is repeated");
+            }
+        }
     }
 }

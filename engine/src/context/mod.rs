@@ -8,39 +8,43 @@
 //! because the kind of an error tells the caller whether to repeat its request, and where.
 
 pub(crate) mod calls; // requests to other members, with the types of their answers
-mod conflicts; // what is refused while histories conflict
-mod domain_overlap; // which members have cloning domains in common
 pub(crate) mod failpoints; // stops this process between two steps, for tests
 mod failures; // errors for the caller
-mod forming; // what is refused until all peers have joined
 mod tasks; // background tasks
 #[cfg(test)]
 mod tests; // a context for the tests of a single feature
 mod upgrade; // the group's feature level, and what is refused until an old group is upgraded
 
 pub(crate) use crate::timer::ticks;
-pub(crate) use domain_overlap::{in_sync_domains, member_domains};
 pub(crate) use failures::{
     consensus_failure, internal, link_failure, quoted_label, rejection_failure, token_failure, truncated,
     unexpected, unexpected_answer,
 };
 pub(crate) use tasks::Tasks;
 
-use crate::formation::Formation;
-use crate::raft::{AppliedState, Consensus};
-use crate::transport::{Peers, random_bytes};
-use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{
-    ClientId, ClusterEpoch, ContentKey, GroupId, LogIndex, MemberId, ObjectId, PartitionId, Principal,
-    RequestId, Role,
-};
-use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, Roster, RosterRow};
-use keyraft_state::{Command, CommandResult, RequestContext, RequestState, State};
-use keyraft_token::TokenTimeouts;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use keyraft_core::clock::MemberClock;
+use keyraft_core::domain::{
+    ClientId, ClusterEpoch, ContentKey, DomainTable, GroupId, LogIndex, ManagementChange, MemberId, ObjectId,
+    PartitionChange, PartitionId, Principal, RequestId, Role, conflict_advice,
+};
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_core::mutant::{self, Mutant};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, ManagementRequest, MemberRequest, Roster,
+    RosterRow, Senders,
+};
+use keyraft_state::{Command, CommandResult, RequestContext, RequestState, State, SyncState};
+use keyraft_token::TokenTimeouts;
+use tracing::warn;
+
+use crate::formation::Formation;
+use crate::raft::{AppliedState, Consensus};
+use crate::transport::{Peers, random_bytes};
 
 /// A member's place in its group. It has no state of any feature.
 pub(crate) struct Context {
@@ -184,4 +188,134 @@ pub(crate) fn roster_of(state: &State) -> Roster {
         tls: row.info.tls,
     });
     Roster(rows.collect())
+}
+
+// What a member refuses while a history conflicts with the group's.
+
+impl Context {
+    /// What has happened to a member in conflict, and the way out.
+    pub fn conflict_advice(&self, member: MemberId) -> String {
+        let has_recovery_key = self.state.read(|state| state.smks().any(|smk| !smk.recovery.is_empty()));
+        conflict_advice(member, &self.named(member), has_recovery_key)
+    }
+
+    /// Fails while this member's history conflicts with the group's.
+    pub fn check_own_history(&self) -> ApiResult<()> {
+        match self.consensus.conflict() {
+            Some(_) => Err(ApiError::new(FailureKind::NotInSync, self.conflict_advice(self.me))),
+            None => Ok(()),
+        }
+    }
+
+    /// The members that the log records as in conflict, and those that this primary is about to record.
+    pub fn members_in_conflict(&self) -> Vec<MemberId> {
+        let mut found = if self.leads() { self.consensus.diverged_members() } else { Default::default() };
+        self.state.read(|state| {
+            found.retain(|member| state.member(*member).is_some());
+            found.extend(state.members_in_conflict());
+        });
+        found.into_iter().collect()
+    }
+
+    /// Fails while any member is in conflict. What cannot be undone waits until an operator has seen both histories.
+    pub fn check_no_conflicts(&self) -> ApiResult<()> {
+        match self.members_in_conflict().first() {
+            Some(member) => Err(ApiError::new(FailureKind::Refused, self.conflict_advice(*member))),
+            None => Ok(()),
+        }
+    }
+
+    /// A member in conflict answers only diagnostics, and writes backups.
+    pub fn check_history_permits(&self, request: &ClientRequest) -> ApiResult<()> {
+        self.check_own_history()
+            .or_else(|failure| if request.info().works_in_conflict { Ok(()) } else { Err(failure) })
+    }
+
+    /// Between members with different histories, the same ids name different objects and generations.
+    pub fn check_histories_permit(&self, from: MemberId, request: &MemberRequest) -> ApiResult<()> {
+        if request.info().works_in_conflict {
+            return Ok(());
+        }
+        if self.leads() && self.consensus.has_diverged(from) {
+            let text = format!("{} has another history than {}", self.named(from), self.named(self.me));
+            return Err(ApiError::new(FailureKind::NotInSync, text));
+        }
+        self.check_own_history()
+    }
+}
+
+// What a group that forms itself refuses until all peers have joined.
+
+impl Context {
+    /// Fails while the group could be lost without a trace on the other peers, which would then form another one.
+    pub fn check_formed(&self) -> ApiResult<()> {
+        let Some(formation) = &self.formation else { return Ok(()) };
+        if self.state.read(State::has_formed) || mutant::is_on(Mutant::ServeWhileForming) {
+            return Ok(());
+        }
+        // A member gets its vote only after it has started, so its identity is on its disk.
+        let (peers, voters) = (formation.peers.len(), self.consensus.voters().len());
+        let have_joined = self.members().len() >= peers && voters >= peers.min(limits::VOTERS_MAX);
+        if have_joined && !self.consensus.is_change_unfinished() {
+            return Ok(());
+        }
+        let text = format!(
+            "the group is still forming: {voters} of its {peers} peers have joined. Start the others, and read their logs"
+        );
+        Err(ApiError::new(FailureKind::NotInSync, text))
+    }
+
+    /// Once all peers have joined, the primary records that, so that the group does not wait again when one leaves.
+    pub async fn record_formed(&self) -> ApiResult<()> {
+        let lacks_mark = |state: &State| !state.awaits_upgrade() && !state.is_marked_formed();
+        if self.formation.is_some() && self.state.read(lacks_mark) && self.check_formed().is_ok() {
+            self.propose_simple(Command::MarkFormed).await?;
+        }
+        Ok(())
+    }
+
+    /// A group that is still forming answers only diagnostics, and what helps it to form.
+    pub fn check_formed_for(&self, request: &ClientRequest) -> ApiResult<()> {
+        self.check_formed()
+            .or_else(|failure| if works_while_forming(request) { Ok(()) } else { Err(failure) })
+    }
+}
+
+fn works_while_forming(request: &ClientRequest) -> bool {
+    let is_setting = matches!(request, ClientRequest::Management(request) if matches!(
+        **request,
+        ManagementRequest::Change { change: ManagementChange::Partition(_, PartitionChange::Set(_)), .. }
+    ));
+    is_setting
+        || matches!(
+            request,
+            ClientRequest::Invite { .. } | ClientRequest::RemoveMember(_) | ClientRequest::Lock(_)
+        )
+        || matches!(request.info().senders, Senders::All | Senders::AllOperators | Senders::AllButSocketUsers)
+}
+
+// The cloning domains of the group's members, and the warnings about their overlap.
+
+pub(crate) fn member_domains(state: &State) -> DomainTable {
+    DomainTable(state.members().map(|(id, row)| (id, row.info.domains.clone())).collect())
+}
+
+/// The domains of the members that can deliver the SMK.
+pub(crate) fn in_sync_domains(state: &State) -> DomainTable {
+    let in_sync = state.members().filter(|(_, row)| row.sync_state == SyncState::InSync);
+    DomainTable(in_sync.map(|(id, row)| (id, row.info.domains.clone())).collect())
+}
+
+impl Context {
+    /// Warnings about the overlap of the members' domains.
+    pub fn domain_warnings(&self) -> Vec<String> {
+        self.state.read(member_domains).warnings()
+    }
+
+    /// Logs these warnings after a change of the members.
+    pub fn log_domain_warnings(&self) {
+        for warning in self.domain_warnings() {
+            warn!(code = Event::DomainsDoNotOverlap.code(), "{warning}");
+        }
+    }
 }

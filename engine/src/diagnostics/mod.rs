@@ -11,7 +11,6 @@ mod check; // what a running member finds wrong
 mod conflicts; // members with another history
 mod leader_monitor; // metrics and log messages about the primary
 pub(crate) mod operation_log; // records the requests of clients
-mod own_objects; // the objects that a member without a quorum knows
 mod restores; // suspended clients, and members on the other side of a restore
 mod status; // the answers to `status` and `coverage`, and the metrics
 

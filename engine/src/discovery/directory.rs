@@ -1,6 +1,6 @@
 //! The addresses at which members are called.
 
-use super::process_table::ProcessTable;
+use super::processes::ProcessTable;
 use crate::raft::AppliedState;
 use crate::transport::Directory;
 use keyraft_core::domain::{FeatureLevel, Fingerprint, Generation, MemberId};

@@ -22,25 +22,21 @@
 mod directory; // where members are called
 mod introductions; // introduces this process to the other members
 mod own_process; // what this process knows about itself (pure)
-mod peer_rosters; // recognizes members that joined while this one was away
 mod peers; // names this process in its requests
-mod process_table; // the processes of the other members (pure)
 mod processes; // accepts one process of each member, and refuses copies
-mod source_address; // the address of this machine
 
 pub use directory::{MemberDirectory, SeedAddresses};
-pub use own_process::OwnProcess;
+pub use own_process::{OwnProcess, machine_address};
 pub use peers::ProcessPeers;
-pub use process_table::{Decision, Found, ProcessTable};
-pub use source_address::machine_address;
+pub use processes::{Decision, Found, ProcessTable};
 
 use crate::context::Context;
+use introductions::PeerRosters;
 use keyraft_core::atomic_file;
 use keyraft_core::atomic_file::AtomicFileError;
 use keyraft_core::domain::MemberId;
 use keyraft_protocol::Roster;
 use parking_lot::{Mutex, RwLock};
-use peer_rosters::PeerRosters;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

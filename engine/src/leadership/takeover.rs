@@ -1,12 +1,12 @@
 //! Service mode `active-passive`: decides whether a member that is not the primary serves. Each member decides
 //! from the answers of the others, because this has to work without a quorum.
 
-use super::OwnPause;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{ElectionRank, ServiceState};
-use std::collections::BTreeMap;
-use std::time::Instant;
 
 /// What a passive member has heard from the others.
 #[derive(Debug)]
@@ -65,12 +65,35 @@ impl Takeover {
     }
 }
 
+// While a process does not run, for example during the migration of its virtual machine, it hears no other
+// member. That time must not count as their silence.
+
+/// Measures the pauses of a task that runs at least once per [`limits::MEMBER_HEARTBEAT`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OwnPause {
+    last_check: Option<Instant>,
+}
+
+impl OwnPause {
+    /// How much later than one heartbeat after the previous call this call is. Zero for the first call.
+    pub fn measure(&mut self, now: Instant) -> Duration {
+        let last = self.last_check.replace(now).unwrap_or(now);
+        now.saturating_duration_since(last).saturating_sub(limits::MEMBER_HEARTBEAT)
+    }
+
+    /// Moves the times at which others were heard forward by the pause since the previous call.
+    pub fn skip<'a>(&mut self, times: impl Iterator<Item = &'a mut Instant>, now: Instant) {
+        let pause = self.measure(now);
+        times.for_each(|at| *at = now.min(*at + pause));
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::*;
     use ServiceState::{Active, TakenOver, Unable, Waiting};
     use keyraft_core::clock::Clock;
-    use std::time::Duration;
+
+    use super::*;
 
     fn rank(position: u8) -> ElectionRank {
         // The ids are in the opposite order.

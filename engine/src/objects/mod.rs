@@ -63,8 +63,8 @@ mod streams; // operations that are too long for one call
 mod values; // values by name
 
 pub(crate) use call::{SlotError, SlotResult, attempt_limit, by_operator, to_slot_result};
-pub(crate) use creation::replication::Destination;
-pub(crate) use creation::source::{ObjectSource, origin_of, set_token_attributes};
+pub(crate) use creation::Destination;
+pub(crate) use creation::plan::{ObjectSource, origin_of, set_token_attributes};
 
 use crate::audit::AuditLog;
 use crate::context::{Context, Tasks};

@@ -7,7 +7,7 @@ use super::session_objects::SessionObjects;
 use crate::context::{Context, token_failure};
 use crate::keyring::Keyring;
 use crate::serving::Serving;
-use crate::virtual_slot::inputs;
+use crate::virtual_slot::mechanisms;
 use cryptoki_sys::{CKR_KEY_HANDLE_INVALID, CKR_WRAPPING_KEY_HANDLE_INVALID};
 use keyraft_core::domain::{ContentKey, KeyAlgorithm, Mechanism, Parameters, PartitionId, UseKind};
 use keyraft_core::limits;
@@ -112,7 +112,7 @@ impl Operations {
         let usage = KeyUsage::from(kind);
         let check = |traits: &ObjectFlags| {
             may_use(traits, usage, mechanism.number, permit)?;
-            inputs::check_use(traits.algorithm, kind, mechanism, data)?;
+            mechanisms::check_use(traits.algorithm, kind, mechanism, data)?;
             let is_private = matches!(usage, KeyUsage::Sign | KeyUsage::SignRecover | KeyUsage::Decrypt);
             ApiResult::Ok(match traits.algorithm.filter(|_| is_private) {
                 Some(key) if key.is_large_rsa() => Pace::Slow,
@@ -163,7 +163,7 @@ impl Operations {
         let target = self.lookup.open_object(permit, key, CKR_KEY_HANDLE_INVALID).await?;
         may_wrap(&by.content.record, &self.lookup.record_for(&target, permit), mechanism.number, permit)?;
         let (wrapping_type, key_type) = (by.content.record.algorithm, target.content.record.algorithm);
-        inputs::check_wrap(wrapping_type, mechanism, key_type, self.token.profile())?;
+        mechanisms::check_wrap(wrapping_type, mechanism, key_type, self.token.profile())?;
         let token = self.token.for_client(permit.token_share());
         let wrap = token.wrap_key(mechanism, by.used_key(), target.used_key());
         let wrapped = self.with_timeout(self.token.timeouts().use_key, wrap).await?;

@@ -18,7 +18,6 @@
 
 mod calls; // calls of applications
 mod key_adoption; // takes the keys of this member's token into the group
-mod resolution; // undoes the changes, or applies them to the group
 mod synchronize; // compares the replicated state with all tokens
 
 use crate::context::Context;

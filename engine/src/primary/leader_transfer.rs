@@ -4,7 +4,7 @@
 use super::Primary;
 use crate::context::{calls, consensus_failure, in_sync_domains, ticks};
 use crate::leadership;
-use crate::leadership::candidates::CandidateContext;
+use crate::leadership::election::CandidateContext;
 use crate::leadership::transfer_policy::LeadershipView;
 use crate::leadership::{Rule, TransferPolicy};
 use keyraft_core::domain::{MemberId, ServingRole};

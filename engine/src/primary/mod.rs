@@ -69,7 +69,6 @@
 //! a removal, the primary takes the member out of the in-sync set in the same way, since a removed member gets no more
 //! entries.
 
-mod evict; // removes members whose data was rolled back
 mod fencing; // grants leases, and waits until they expire
 mod finality; // makes revocations final
 mod in_sync_set; // finalizes changes, and updates the in-sync set (pure)
@@ -78,30 +77,33 @@ mod lease; // the rules for leases (pure)
 mod member_reports; // what the primary knows about the members
 mod membership; // removes members, and adapts the voters and the feature level
 mod node_health; // this member's fitness to lead
-mod rejoin; // decides when members are readmitted to the in-sync set (pure)
 mod reporting; // sends and receives reports
-mod task; // proposes what `in_sync_set` decides
 
 pub(crate) use lease::Lease;
 pub(crate) use node_health::NodeHealth;
 
-use crate::audit::AuditLog;
-use crate::context::{Context, Tasks, unexpected};
-use crate::leadership::{CandidateTable, LeaderHistory};
-use crate::quorum::Quorum;
-use crate::reconciler::Progress;
-use keyraft_core::clock::BootTime;
-use keyraft_core::domain::{GroupOption, LogIndex, MemberId, ObjectId, RequestId};
-use keyraft_core::mutant::Mutant;
-use keyraft_core::{limits, mutant};
-use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, Report};
-use keyraft_state::{Command, CommandResult, RequestContext, RequestState};
-use member_reports::MemberReports;
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
+
+use keyraft_core::clock::BootTime;
+use keyraft_core::domain::{GroupOption, LeaveReason, LogIndex, MemberId, ObjectId, RequestId};
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_core::mutant::{self, Mutant};
+use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, Report};
+use keyraft_state::{Command, CommandResult, RequestContext, RequestState};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tracing::{debug, error, info};
+
+use crate::audit::AuditLog;
+use crate::context::{Context, Tasks, failpoints, ticks, unexpected};
+use crate::leadership::{CandidateTable, LeaderHistory};
+use crate::quorum::Quorum;
+use crate::reconciler::Progress;
+use crate::telemetry::step_ended;
+use member_reports::MemberReports;
 
 /// What a member needs while it is the primary, and to select the next one.
 #[derive(derive_new::new)]
@@ -238,5 +240,118 @@ impl Primary {
 
     pub fn disk_finding(&self) -> Option<String> {
         self.full_disk_finding().or_else(|| self.node_health.disk_finding())
+    }
+}
+
+// Finalizes pending requests, and updates the in-sync set.
+
+/// The event to log when a command of these tasks is applied.
+fn event_of(command: &Command) -> Option<Event> {
+    match command {
+        Command::EnterInSync { .. } => Some(Event::JoiningInSync),
+        Command::ReachInSync { .. } => Some(Event::JoinedInSync),
+        Command::LeaveInSync { .. } => Some(Event::LeftInSync),
+        _ => None,
+    }
+}
+
+fn member_in_conflict(command: &Command) -> Option<MemberId> {
+    match command {
+        Command::LeaveInSync { member, reason: LeaveReason::HistoryDiffers } => Some(*member),
+        _ => None,
+    }
+}
+
+impl Primary {
+    async fn finalize_round(&self) {
+        self.record_own_report();
+        let term = self.reports.lock().term;
+        loop {
+            let now = self.cx.clock.now();
+            let voters = (!self.cx.consensus.is_change_unfinished()).then(|| self.cx.consensus.voters());
+            let commands = self.cx.state.read(|state| {
+                let mut reports = self.reports.lock();
+                if let Some(voters) = voters {
+                    reports.voters = voters;
+                }
+                reports.set_absent(
+                    state.members().map(|(id, _)| id).filter(|id| self.cx.links.is_absent(*id)).collect(),
+                );
+                let members = state.members().map(|(id, _)| id);
+                reports.not_compared = members.filter(|id| !self.cx.consensus.shares_history_with(*id, term)).collect();
+                reports.diverged = self.cx.consensus.diverged_members();
+                if reports.since.is_none() {
+                    info!(code = Event::BecamePrimary.code(), member = %self.cx.me, "this member is the primary");
+                    reports.since = Some(now);
+                }
+                reports.update(state, now);
+                in_sync_set::decide(state, &reports, now)
+            });
+            if commands.is_empty() {
+                return;
+            }
+            let mut progressed = false;
+            for command in commands {
+                let text = command.to_string();
+                let event = event_of(&command);
+                let conflict = member_in_conflict(&command);
+                let finalizes = matches!(command, Command::Finalize { .. });
+                if finalizes {
+                    step_ended("import");
+                    failpoints::point("finalize.before").await;
+                }
+                let proposed = self.cx.consensus.propose_in(term, command).await;
+                if finalizes {
+                    failpoints::point("finalize.after").await;
+                }
+                match proposed {
+                    Ok((_, CommandResult::Applied)) => {
+                        if let Some(event) = event {
+                            info!(code = event.code(), command = text, "the in-sync set changed");
+                        }
+                        if let Some(member) = conflict {
+                            error!(code = Event::HistoryConflict.code(), %member, "{}", self.cx.conflict_advice(member));
+                        }
+                        progressed = true;
+                    }
+                    Ok((_, CommandResult::Finalized(accepted))) => progressed |= accepted.contains(&true),
+                    Ok((_, outcome)) => debug!(command = text, ?outcome, "not applied now"),
+                    Err(error) => {
+                        debug!(command = text, %error, "not committed now");
+                        return;
+                    }
+                }
+            }
+            if !progressed {
+                return;
+            }
+        }
+    }
+
+    async fn finalize_loop(self: Arc<Self>) {
+        let mut tick = ticks(limits::MEMBER_HEARTBEAT);
+        let mut leadership = self.cx.consensus.leadership();
+        let mut absences = self.cx.links.absences();
+        loop {
+            tokio::select! {
+                _ = tick.tick() => {}
+                () = self.work_available.notified() => {}
+                Ok(()) = absences.changed() => {}
+                Ok(()) = leadership.changed() => {}
+            }
+            let now = *leadership.borrow();
+            let leads = now.leader == Some(self.cx.me) && now.ready;
+            // What was known in an earlier term says nothing about changes under other leaders since.
+            if leads && self.reports.lock().term != now.term {
+                *self.reports.lock() =
+                    MemberReports { term: now.term, timeouts: self.cx.timeouts, ..MemberReports::default() };
+            }
+            if !leads {
+                *self.reports.lock() = MemberReports::default();
+                *self.ids.lock().await = 0..0;
+                continue;
+            }
+            self.finalize_round().await;
+        }
     }
 }

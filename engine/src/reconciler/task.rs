@@ -1,11 +1,9 @@
 //! The reconciler's loop: waits for changes of the replicated state, applies them to the token, and reports
 //! to the primary.
 
-use super::compare::{Differences, NotIndexed, Replica, Scope};
-use super::import_progress::{Progress, ReconcileFailure, retry_pause};
+use super::compare::{Differences, NotIndexed, Replica, Scope, StoredKeys};
+use super::import_progress::{Progress, ReconcileFailure, comparison, retry_pause};
 use super::plan::{Step, held_before_restart, may_lack_keys};
-use super::stored_keys::StoredKeys;
-use super::sync_report::comparison;
 use crate::blocking::spawn_blocking;
 use crate::raft::UncommittedObject;
 use crate::telemetry::{LogThrottle, Metrics};

@@ -1,21 +1,25 @@
 //! Records the requests of applications and operators, and hands them to their features.
 
-use super::Dispatcher;
-use crate::approvals::Unfinished;
-use crate::audit::AuditedRequest;
-use crate::diagnostics::operation_log::operation_info;
 use futures::FutureExt;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ClientDetails, Feature, Fingerprint, Generation, MemberId, Name, PartitionId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_core::mutant::{self, Mutant};
 use keyraft_policy::{Admitted, Caller, Guard, admit};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, AuditDetails, CallRoute, Change, ClientRequest, FailureKind, OwnList,
-    OwnListRequest, Route, Senders, SlotAnswer, SlotCall, SlotRequest,
+    Answer, ApiError, ApiResult, AuditDetails, CallRoute, Change, ClientRequest, FailureKind, OperatorCall,
+    OwnList, OwnListRequest, RetryAdvice, Route, Senders, SlotAnswer, SlotCall, SlotRequest,
 };
-use keyraft_state::{Command, RequestContext};
+use keyraft_state::{Command, RequestContext, State};
 use tracing::info;
+
+use super::Dispatcher;
+use crate::approvals::Unfinished;
+use crate::audit::AuditedRequest;
+use crate::context::unexpected_answer;
+use crate::diagnostics::operation_log::operation_info;
+use crate::objects::{attempt_limit, by_operator};
 
 /// The parameters are those of the audit record. They contain no secret, so their digest needs no key.
 fn request_context(Change { request: id, watermark }: Change, request: &ClientRequest) -> RequestContext {
@@ -376,4 +380,135 @@ fn shorten(details: &mut ClientDetails, now: UnixMillis) {
     let next = details.overlaps.iter().find(|(_, end)| Some(**end) == next).map(|(tls, end)| (*tls, *end));
     details.overlaps = next.into_iter().collect();
     details.certificate.iter_mut().for_each(|certificate| certificate.subject.clear());
+}
+
+// Calls to the virtual slot by operators. They are executed like those of applications, but an operator can
+// name the member, and learns which one executed the call.
+
+fn slot_call(call: OperatorCall) -> SlotCall {
+    SlotCall {
+        seen: call.seen,
+        time_left_ms: call.time_left_ms,
+        ..by_operator(call.at.partition, call.request)
+    }
+}
+
+fn with_member(by: MemberId, answer: Answer) -> ApiResult<Answer> {
+    match answer {
+        Answer::Slot(reply) => Ok(Answer::Operator { by, reply }),
+        _ => Err(unexpected_answer(by)),
+    }
+}
+
+impl Dispatcher {
+    /// Executes an operator's call at the given member. Without one, a change is executed by the primary, an
+    /// operation with a key by any member that can, and everything else by this member. `by` is set to the
+    /// member that executed it.
+    pub(super) async fn operator_call(&self, call: OperatorCall, by: &mut MemberId) -> ApiResult<Answer> {
+        let is_change = call.request.is_change();
+        match call.at.member {
+            Some(_) if is_change => {
+                let text =
+                    "changes are always made by the whole group, and cannot be sent to a single member";
+                Err(ApiError::new(FailureKind::BadRequest, text))
+            }
+            Some(member) if member != self.cx.me => {
+                self.check_known(member).await?;
+                *by = member;
+                let limit = attempt_limit(&call.request, self.cx.timeouts);
+                self.router.forward_to(member, ClientRequest::Operator(Box::new(call)), limit).await
+            }
+            None if is_change
+                || call.request.key_use().is_some()
+                || matches!(call.request, SlotRequest::Create { .. }) =>
+            {
+                self.operator_call_anywhere(slot_call(call), by).await
+            }
+            _ => self.operator_call_here(call).await,
+        }
+    }
+
+    async fn operator_call_anywhere(&self, call: SlotCall, by: &mut MemberId) -> ApiResult<Answer> {
+        loop {
+            *by = self.cx.me;
+            let may_wait = !call.request.is_change() && self.serving.awaiting_quorum();
+            match self.slot_anywhere(call.clone(), by).await {
+                // No other member could execute it. This one can once a quorum has confirmed its state, or
+                // after the grace period.
+                Err(failure) if may_wait && failure.retry_advice() != RetryAdvice::Fail => {
+                    tokio::time::sleep(limits::RETRY_PAUSE).await;
+                }
+                result => return with_member(*by, result?),
+            }
+        }
+    }
+
+    /// Executes an operator's call at this member. One that has just started has all its keys, but each only
+    /// counts after it was checked. This is waited for briefly before the key is reported as missing.
+    pub(super) async fn operator_call_here(&self, call: OperatorCall) -> ApiResult<Answer> {
+        let call = slot_call(call);
+        let end = self.cx.clock.now() + limits::WARM_UP_WAIT;
+        loop {
+            let may_wait =
+                self.serving.is_starting() && self.cx.clock.now() < end && !mutant::is_on(Mutant::SkipWarmUp);
+            match self.objects.slot_here(&call).await {
+                Err(failure) if may_wait && failure.kind == FailureKind::NotInSync => {
+                    tokio::time::sleep(limits::RETRY_PAUSE).await;
+                }
+                result => return with_member(self.cx.me, result?),
+            }
+        }
+    }
+
+    /// Refuses a member that is not in the roster.
+    async fn check_known(&self, member: MemberId) -> ApiResult<()> {
+        let known = || self.cx.state.read(|state| state.member(member).is_some());
+        if known() {
+            return Ok(());
+        }
+        self.quorum.wait_read_index_with_retry().await?;
+        if known() {
+            return Ok(());
+        }
+        let text = format!("there is no member {member}: see 'keyraft member list'");
+        Err(ApiError::new(FailureKind::NotFound, text))
+    }
+}
+
+// Applies the rules of partitions to every request: at the member that receives it from its client, and again at each
+// member that it is passed to, because the first one may be behind.
+
+impl Dispatcher {
+    /// Executes a request if it is permitted, and returns what its caller may have of the answer.
+    pub(super) async fn guard<F: Future<Output = ApiResult<Answer>>>(
+        &self,
+        request: Guard,
+        execute: impl FnOnce() -> F,
+    ) -> ApiResult<Answer> {
+        request.check_form()?;
+        if let Err(refusal) = self.cx.state.read(|state| request.check(state)) {
+            Box::pin(self.confirm_refusal(&request, refusal)).await?;
+        }
+        let answer = execute().await?;
+        let applied = self.cx.state.read(State::applied);
+        // A member with a newer state has applied the same rules. For this one, a moved key is still at its old place.
+        if matches!(&answer, Answer::Slot(reply) | Answer::Operator { reply, .. } if reply.index > applied) {
+            return Ok(answer);
+        }
+        self.cx.state.read(|state| request.restrict(state, answer))
+    }
+
+    /// This member may have missed a grant, so a refusal is final only at the read index.
+    async fn confirm_refusal(&self, request: &Guard, refusal: ApiError) -> ApiResult<()> {
+        if !self.quorum.catch_up(limits::FIND_WAIT).await {
+            // Operators read diagnostics without a quorum, and do without those that are not supported.
+            if refusal.kind == FailureKind::Unsupported && request.is_by_operator() {
+                return Err(refusal);
+            }
+            let text = format!("as far as {} knows without a quorum, {refusal}", self.cx.named(self.cx.me));
+            return Err(ApiError::new(FailureKind::NotInSync, text));
+        }
+        self.cx.wait_for_due_upgrade().await;
+        self.cx.state.read(|state| request.check(state))
+    }
 }

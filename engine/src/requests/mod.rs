@@ -15,11 +15,26 @@
 //! The [`Dispatcher`] knows all features, has no state of its own, and no feature knows it.
 
 mod clients; // requests of applications and operators
-mod kmip_clients; // finds the client that connects to the KMIP port
 mod members; // requests of other members
-mod operator_calls; // calls of operators to the virtual slot
-mod partition_guard; // applies the rules of partitions to every request
 mod peers; // requests of the holders of the join secret
+
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, FutureExt};
+use keyraft_core::domain::{
+    ClientCertificate, ClientChange, ClientId, FeatureLevel, Generation, ManagementChange, MemberId, Name,
+    PartitionId, Principal, RequestId,
+};
+use keyraft_core::limits::{self, NEW_CLIENT_WAIT};
+use keyraft_policy::{Admitted, admit, suspension_error};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, Change, ClientRequest, ConflictRequest, FailureKind, JoinRequest,
+    ManagementRequest, MemberAnswer, MemberRequest, OtherEpoch, Request, Response,
+};
+use keyraft_state::{State, SyncState};
+use keyraft_token::Token;
+use tokio::time::timeout;
+use tracing::debug;
 
 use crate::access::Access;
 use crate::addresses::Addresses;
@@ -28,7 +43,7 @@ use crate::approvals::Approvals;
 use crate::audit::AuditLog;
 use crate::backup::{Backups, backup_begun_by, backup_read_by};
 use crate::ceremony::Ceremonies;
-use crate::context::Context;
+use crate::context::{Context, internal};
 use crate::diagnostics::Diagnostics;
 use crate::diagnostics::operation_log::{OperationLog, slot_call_info};
 use crate::discovery::Processes;
@@ -47,18 +62,7 @@ use crate::router::Router;
 use crate::scrub::Scrubber;
 use crate::serving::Serving;
 use crate::transport::pki::{ApplicationSubject, CertSubject};
-use crate::transport::{Caller, ConnectionId, Handler};
-use futures::future::{BoxFuture, FutureExt};
-use keyraft_core::domain::{ClientCertificate, FeatureLevel, Generation, MemberId, PartitionId, Principal};
-use keyraft_core::limits;
-use keyraft_policy::{Admitted, admit, suspension_error};
-use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, ConflictRequest, FailureKind, JoinRequest, MemberAnswer,
-    MemberRequest, OtherEpoch, Request, Response,
-};
-use keyraft_state::{State, SyncState};
-use keyraft_token::Token;
-use std::sync::Arc;
+use crate::transport::{Caller, ConnectionId, Handler, random_bytes};
 
 /// Handles the requests of members, clients and joining members.
 #[derive(Clone)]
@@ -340,4 +344,38 @@ pub(crate) struct Dispatcher {
     pub(crate) key_restores: Arc<KeyRestores>,
     pub(crate) scrubber: Arc<Scrubber>,
     pub(crate) responder: Option<Responder>,
+}
+
+// Finds the client that connects to the KMIP port, and records its first connection with a key.
+
+impl Dispatcher {
+    async fn recognize_client(&self, certificate: ClientCertificate) -> Option<ApplicationSubject> {
+        let tls = certificate.tls;
+        let find = || self.cx.state.read(|state| state.client_with_key(tls).cloned());
+        let accepts =
+            |name: &Name| self.cx.state.read(|state| state.accepts_client(name, tls, self.cx.clock.unix()));
+        let mut found = find();
+        if !found.as_ref().is_some_and(accepts) {
+            // It may have been added a moment ago.
+            let _ = timeout(NEW_CLIENT_WAIT, self.quorum.wait_read_index()).await;
+            found = find();
+        }
+        let name = found?;
+        if accepts(&name) && self.cx.state.read(|state| state.is_first_connection(&name, tls)) {
+            // A client is served without a quorum too. Its next connection then tries again.
+            let result = timeout(NEW_CLIENT_WAIT, self.record_connection(name.clone(), certificate)).await;
+            debug!(%name, ?result, "recording the certificate of a KMIP client");
+        }
+        Some(ApplicationSubject { group: self.cx.group, name, tls })
+    }
+
+    async fn record_connection(&self, name: Name, certificate: ClientCertificate) -> ApiResult<()> {
+        let nonce = u64::from_be_bytes(random_bytes().map_err(internal)?);
+        let client = ClientId { born: self.cx.state.read(State::applied), nonce };
+        let id = Change { request: RequestId { client, sequence: 1 }, watermark: 1 };
+        let change = ManagementChange::Client(name, ClientChange::Connected(certificate));
+        let request = ClientRequest::Management(ManagementRequest::Change { id, change }.into());
+        let here = |request| self.execute_locally(request).boxed();
+        self.router.at_primary(request, NEW_CLIENT_WAIT, here).await.map(drop)
+    }
 }

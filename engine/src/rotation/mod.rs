@@ -38,27 +38,36 @@
 mod install; // the primary installs and delivers a generation
 mod local_keys; // every member imports, confirms and destroys generations
 mod rewrap; // the primary rewraps objects, and retires generations
-mod session_objects; // session objects of older generations
-mod tasks; // repeats these steps
 
-pub(crate) use tasks::is_transient;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
+use keyraft_core::domain::{EnvelopeContent, Generation, MemberId, SessionObjectId};
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_protocol::{
+    ApiError, ApiResult, FailureKind, RetryAdvice, RotationAnswer, RotationRequest, Sealed,
+};
+use keyraft_state::{Command, RotationChange, State};
+use keyraft_token::{Token, TokenTimeouts};
+use tokio::time::sleep;
+use tracing::{debug, warn};
 
 use crate::audit::AuditLog;
-use crate::context::{Context, calls};
+use crate::context::{Context, Tasks, calls, internal, unexpected_answer};
 use crate::envelope::EnvelopeKeys;
-use crate::keyring::Keyring;
+use crate::keyring::{Keyring, retired_smk};
 use crate::local_changes::LocalChanges;
 use crate::quorum::Quorum;
 use crate::router::Losses;
 use crate::serving::Serving;
-use keyraft_core::domain::{Generation, MemberId};
-use keyraft_core::limits;
-use keyraft_protocol::{ApiError, ApiResult, RetryAdvice, RotationAnswer, RotationRequest};
-use keyraft_state::{Command, RotationChange};
-use keyraft_token::{Token, TokenTimeouts};
-use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
+use crate::telemetry::LogThrottle;
+use crate::timer::next_tick;
+use crate::transport::random_bytes;
+use crate::virtual_slot::sealed;
+use rewrap::smk_wrapped_key;
 
 #[derive(derive_new::new)]
 #[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
@@ -75,7 +84,7 @@ pub(crate) struct Rotation {
     dir: PathBuf,
     /// The tasks whose last run has failed: the generation with which it began, and the error.
     #[new(default)]
-    failures: parking_lot::Mutex<BTreeMap<tasks::Task, (Option<Generation>, String)>>,
+    failures: parking_lot::Mutex<BTreeMap<Task, (Option<Generation>, String)>>,
 }
 
 impl Rotation {
@@ -148,4 +157,148 @@ impl Rotation {
 /// The time for another member to rewrap a key. That writes to a token, so it gets all that is configured beyond the default.
 pub(crate) fn rewrap_limit(timeouts: TokenTimeouts) -> std::time::Duration {
     timeouts.use_key + timeouts.write.saturating_sub(limits::IMPORT)
+}
+
+// Repeats the steps of a rotation. They are separate tasks, so that a long one never delays those that requests
+// wait for.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    Install,
+    Import,
+    Rewrap,
+    CleanUp,
+}
+
+/// True for the errors of an election or a concurrent change, which need no operator unless they last.
+pub(crate) fn is_transient(failure: &ApiError) -> bool {
+    use FailureKind::{Busy, Deadline, MemberLost, NoQuorum, NotInSync, NotPrimary, Stopping};
+    matches!(failure.kind, Busy | Deadline | MemberLost | NoQuorum | NotInSync | NotPrimary { .. } | Stopping)
+}
+
+impl Rotation {
+    /// Why this member does not get on with the rotation to the current generation.
+    pub fn failure(&self) -> Option<String> {
+        let current = self.cx.state.read(State::generation);
+        self.failures
+            .lock()
+            .values()
+            .find(|(generation, _)| *generation == current)
+            .map(|(_, text)| text.clone())
+    }
+
+    /// Independent steps all run, even if an earlier one fails.
+    async fn run_once(&self, task: Task) -> ApiResult<()> {
+        match task {
+            Task::Install | Task::Rewrap if !self.cx.leads() => Ok(()),
+            Task::Install => self.rotate_if_due().await.and(self.deliver_missing_copy().await),
+            Task::Import => self.import_generation().await.and(self.confirm_generation().await),
+            Task::Rewrap => self.rewrap_objects().await.and(self.retire_generation().await),
+            Task::CleanUp => self.rewrap_member_objects().await.and(self.destroy_retired_generation().await),
+        }
+    }
+
+    async fn repeat(self: Arc<Self>, task: Task) {
+        let mut applied = match task {
+            Task::Install | Task::Import => self.cx.state.last_non_routine(),
+            // A generation is in use until its last object is gone.
+            Task::Rewrap | Task::CleanUp => self.cx.state.applied(),
+        };
+        let mut imported = self.keys.changes();
+        let mut leadership = self.cx.consensus.leadership();
+        let warnings = LogThrottle::default();
+        let mut last_success = self.cx.clock.now();
+        loop {
+            let generation = self.cx.state.read(State::generation);
+            match self.run_once(task).await {
+                Ok(()) => {
+                    self.failures.lock().remove(&task);
+                    last_success = self.cx.clock.now();
+                    if matches!(task, Task::Rewrap | Task::CleanUp) {
+                        next_tick(limits::ROTATION_TASK_PAUSE).await;
+                    }
+                    tokio::select! {
+                        Ok(()) = applied.changed() => {}
+                        Ok(()) = imported.changed() => {}
+                        Ok(()) = leadership.changed() => {}
+                        () = next_tick(limits::ROTATION_CHECK_INTERVAL) => {}
+                    }
+                }
+                Err(failure)
+                    if is_transient(&failure)
+                        && self.cx.clock.now() < last_success + self.cx.timeouts.change() =>
+                {
+                    debug!(?task, %failure, "a step of the rotation is repeated");
+                    sleep(limits::RETRY_PAUSE).await;
+                }
+                Err(failure) => {
+                    self.failures.lock().insert(task, (generation, failure.to_string()));
+                    if warnings.should_log((), self.cx.clock.now()) {
+                        warn!(code = Event::RotationDelayed.code(), ?task, %failure, "a step of the SMK's rotation failed");
+                    }
+                    sleep(limits::ROTATION_CHECK_INTERVAL).await;
+                }
+            }
+        }
+    }
+
+    pub fn spawn_tasks(self: &Arc<Self>, tasks: &mut Tasks) {
+        for task in [Task::Install, Task::Import, Task::Rewrap, Task::CleanUp] {
+            tasks.spawn(self.clone().repeat(task));
+        }
+    }
+}
+
+// Session objects are stored by applications, so the group cannot rewrap them or wait for them. The module has them
+// resealed when it learns of a rotation. For that, members keep retired generations in memory.
+
+impl Rotation {
+    /// The same session object under the newest generation, from any member that still has its old one.
+    pub async fn reseal(&self, name: SessionObjectId, sealed: &Sealed) -> ApiResult<Sealed> {
+        match self.ask_any_member(RotationRequest::Reseal { name, sealed: sealed.clone() }).await? {
+            RotationAnswer::Resealed(sealed) => Ok(sealed),
+            _ => Err(unexpected_answer("a member")),
+        }
+    }
+
+    /// Refuses a session object of a locked group whose SMK this token will never have again. Another one may still have it.
+    pub fn check_smk_remains(
+        &self,
+        generation: Generation,
+        content: &EnvelopeContent,
+        code: u64,
+    ) -> ApiResult<()> {
+        let Some(key) = smk_wrapped_key(content) else { return Ok(()) };
+        let locked = key.algorithm.locked_smk();
+        let is_retired = self.cx.state.read(|state| {
+            let is_live = locked.map_or_else(|| state.is_live(generation), |smk| state.lock().is_live(smk));
+            state.is_locked() && state.generation() >= Some(generation) && !is_live
+        });
+        let remains = || match locked {
+            Some(smk) => self.token.can_use_locked_smk(smk),
+            None => self.token.can_use_smk(generation),
+        };
+        if is_retired && !remains() {
+            return Err(retired_smk(code));
+        }
+        Ok(())
+    }
+
+    async fn reseal_here(&self, name: SessionObjectId, old: &Sealed) -> ApiResult<Sealed> {
+        let mut content = self.keyring.open_sealed(name, old, CKR_OBJECT_HANDLE_INVALID)?;
+        if content.locked_smk().is_none() {
+            self.check_smk_remains(old.generation, &content, CKR_OBJECT_HANDLE_INVALID)?;
+        }
+        let generation = self.keys.newest();
+        if let Some(key) = smk_wrapped_key(&content).filter(|_| old.generation != generation) {
+            match self.rewrap_here(old.generation, generation, &content.record, key).await {
+                // Tokens keep a session copy of a locked SMK that they have opened, so the key stays usable under it.
+                Err(_) if content.locked_smk().is_some() => {}
+                rewrapped => content.wrapped = Some(rewrapped?),
+            }
+        }
+        let (key, nonce) = (self.keyring.envelope_key(generation)?, random_bytes().map_err(internal)?);
+        self.keyring.uses.count_envelope(generation);
+        sealed::seal((generation, &key), self.cx.group, name, &content, nonce).map_err(internal)
+    }
 }

@@ -1,8 +1,7 @@
 //! Verifies envelopes and their files, and repairs them with the copies of other members.
 
-use super::Scrubber;
-use super::advice::{self, Obstacle};
-use super::round::{Interruption, Round};
+use super::ledger::{self, Obstacle};
+use super::{Interruption, Round, Scrubber};
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, truncated};
 use keyraft_core::domain::{ContentKey, Envelope, EnvelopeContent, MemberId};
@@ -74,7 +73,7 @@ impl Scrubber {
                 Ok(Some(content))
             }
             Err(obstacle) => {
-                self.note_unrepaired(part, problem, advice::for_envelope(&obstacle), round);
+                self.note_unrepaired(part, problem, ledger::advice_for_envelope(&obstacle), round);
                 Ok(None)
             }
         }
@@ -190,7 +189,12 @@ impl Scrubber {
             let why = erased
                 .err()
                 .map_or("a backup or a snapshot still reads it".into(), |error| error.to_string());
-            self.note_unrepaired(DamagedPart::File, problem, advice::for_disk(&truncated(&why)), round);
+            self.note_unrepaired(
+                DamagedPart::File,
+                problem,
+                ledger::advice_for_disk(&truncated(&why)),
+                round,
+            );
         }
         Ok(())
     }
@@ -209,7 +213,7 @@ impl Scrubber {
                 Some(repair.unreadable)
             }
             Err(error) => {
-                let outcome = advice::for_disk(&truncated(&error.to_string()));
+                let outcome = ledger::advice_for_disk(&truncated(&error.to_string()));
                 self.note_unrepaired(DamagedPart::File, "it is damaged".into(), outcome, round);
                 None
             }

@@ -15,29 +15,30 @@
 //! What cannot be repaired stays a finding, with advice, and is tried again. docs/reference/scrub.md has the operator's
 //! view.
 
-mod advice; // what helps if a repair is impossible (pure)
 mod envelopes; // verifies envelopes and their files, and fetches good copies
 mod ledger; // the position and the findings (pure)
-mod round; // what is carried from one object to the next
 mod task; // the loop, and its pace
 mod token_copies; // verifies the copies in the token
 
-use crate::context::{Context, calls, internal};
-use crate::quorum::Quorum;
-use crate::reconciler::{Progress, Replica};
-use crate::telemetry::Ring;
-use keyraft_core::domain::{ContentKey, Envelope};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyraft_core::domain::{ContentKey, Envelope, MemberId};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Comparison, FailureKind, ScrubAnswer, ScrubReport, ScrubRequest, ScrubStatus,
 };
 use keyraft_state::store::Inspection;
-use ledger::Ledger;
 use parking_lot::Mutex;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+
+use crate::context::{Context, calls, internal};
+use crate::quorum::Quorum;
+use crate::reconciler::{Progress, Replica};
+use crate::telemetry::Ring;
+use ledger::Ledger;
 
 /// How long a member waits for the end of a scrub before it answers with the progress.
 const SCRUB_WAIT: Duration = Duration::from_secs(1);
@@ -147,5 +148,36 @@ impl Scrubber {
             Inspection::Intact(envelope) => Some(envelope),
             Inspection::Damaged(_) => None,
         })
+    }
+}
+
+// What a scrub carries from one object to the next.
+
+/// Why a scrub cannot continue now.
+struct Interruption(pub String);
+
+impl From<std::io::Error> for Interruption {
+    fn from(error: std::io::Error) -> Self {
+        Self(format!("the store cannot be read: {error}"))
+    }
+}
+
+/// What is remembered from one object to the next, so that many damaged ones do not each wait for the same timeout.
+#[derive(Default)]
+struct Round {
+    pub silent: BTreeSet<MemberId>,
+    pub follows_primary: Option<bool>,
+    pub has_repaired_envelopes: bool,
+    /// The time spent waiting for other members since the last pause. It costs applications nothing.
+    pub waited: Duration,
+    /// True while the scrub is at an object, which it is only once.
+    pub is_at_object: bool,
+}
+
+impl Round {
+    /// The pause after a step that took this long.
+    pub fn pause_after(&mut self, time: Duration, min: Duration, max: Duration) -> Duration {
+        let work = time.saturating_sub(std::mem::take(&mut self.waited));
+        work.saturating_mul(limits::SCRUB_PAUSE_FACTOR).clamp(min, max)
     }
 }

@@ -1,9 +1,8 @@
 //! The loop of the scrub: when it works, how fast, and on what.
 
-use super::Scrubber;
 use super::ledger::{Ledger, Position};
-use super::round::{Interruption, Round};
 use super::token_copies::KeyOutcome;
+use super::{Interruption, Round, Scrubber};
 use crate::blocking::spawn_blocking;
 use crate::context::truncated;
 use keyraft_core::domain::{ContentKey, ObjectId};

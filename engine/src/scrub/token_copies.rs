@@ -1,7 +1,6 @@
 //! Verifies the token's copies of a key, and has wrong ones replaced.
 
-use super::round::{Interruption, Round};
-use super::{Scrubber, advice};
+use super::{Interruption, Round, Scrubber, ledger};
 use crate::context::truncated;
 use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId};
 use keyraft_core::limits;
@@ -156,6 +155,6 @@ impl Scrubber {
     }
 
     fn token_advice(&self) -> String {
-        advice::for_token(self.cx.other_members().is_empty()).into()
+        ledger::advice_for_token(self.cx.other_members().is_empty()).into()
     }
 }

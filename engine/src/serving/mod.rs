@@ -14,23 +14,28 @@
 //!
 //! Each refusal has a kind of error that sends the caller to another member.
 
-mod eviction; // recognizes that the others refuse this member
-mod lease_task; // requests leases
 mod standby; // serves while no active member does
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+use keyraft_core::domain::{LogIndex, MemberId, ObjectId};
+use keyraft_core::events::Event;
+use keyraft_core::limits;
+use keyraft_core::mutant::{self, Mutant};
+use keyraft_protocol::{
+    ApiError, ApiResult, Channel, FailureKind, MemberAnswer, MemberRequest, Request, Response, TokenHealth,
+};
+use keyraft_state::SyncState;
+use parking_lot::Mutex;
+use tracing::{debug, info, warn};
 
 use crate::context::{Context, Tasks};
 use crate::discovery::Processes;
 use crate::primary::{Lease, Primary};
 use crate::quorum::Quorum;
 use crate::reconciler::Progress;
-use keyraft_core::domain::{LogIndex, MemberId, ObjectId};
-use keyraft_core::limits;
-use keyraft_protocol::{ApiError, ApiResult, FailureKind, TokenHealth};
-use keyraft_state::SyncState;
-use parking_lot::Mutex;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::time::Instant;
 
 /// Whether a member may use its keys.
 #[derive(derive_new::new)]
@@ -146,5 +151,164 @@ impl Serving {
 
     fn is_new(&self) -> bool {
         self.cx.clock.now().saturating_duration_since(self.started) < limits::ISOLATION_GRACE
+    }
+}
+
+// Recognizes that this member was removed, although it has never received that entry.
+
+impl Serving {
+    /// A member that was rolled back or away never receives the entry that removes it, and would serve deleted keys
+    /// as if it were isolated. It recognizes that it is not: it reaches the others, and most of them refuse it.
+    fn check_not_evicted(&self) -> ApiResult<()> {
+        let is_confirmed = self.quorum.is_confirmed();
+        let refuses = |id: &MemberId| counts_as_refusal(self.cx.links.refusal_age(*id), is_confirmed);
+        let is_refused = |state: &keyraft_state::State| {
+            let others = || state.members().map(|(id, _)| id).filter(|id| *id != self.cx.me);
+            others().filter(refuses).count() * 2 > others().count()
+        };
+        let has_primary = is_confirmed && !self.quorum.has_lost_primary();
+        if has_primary || !self.cx.state.read(is_refused) {
+            return Ok(());
+        }
+        let text = format!(
+            "the other members refuse {}, so its keys may be outdated. If it was removed, let it join \
+             again. If its release is too old, upgrade it. If the others were restored from snapshots, it may have \
+             the only copy of some keys: first run 'keyraft backup create' on its machine",
+            self.cx.named(self.cx.me)
+        );
+        Err(ApiError::new(FailureKind::NotInSync, text))
+    }
+}
+
+/// A member that lags refuses a new one too. So a process that a primary has confirmed counts only refusals that go on,
+/// and still serves as the last survivor.
+fn counts_as_refusal(age: Option<Duration>, is_confirmed: bool) -> bool {
+    age.is_some_and(|age| !is_confirmed || age < limits::REFUSAL_LIFETIME)
+}
+
+// Fencing at a member: it requests leases, and uses keys only while it has one.
+
+/// Timeout of one lease request.
+const LEASE_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+
+impl Serving {
+    /// Refuses operations that need a lease while this member has none. It is fast, because it is called
+    /// before and after every use of a key.
+    pub fn check_lease(&self) -> ApiResult<()> {
+        if !self.cx.needs_lease()
+            || mutant::is_on(Mutant::ServeWithoutALease)
+            || self.lease.is_valid(self.cx.clock.boot())
+        {
+            return Ok(());
+        }
+        let me = self.cx.named(self.cx.me);
+        let text = format!(
+            "{me} is isolated: no primary with a quorum has answered it for {} ms, and the option \
+             isolated_service is fence",
+            limits::LEASE.as_millis()
+        );
+        Err(ApiError::new(FailureKind::NotInSync, text))
+    }
+
+    /// Sends one lease request. The lease starts now.
+    async fn request_lease(&self, leader: Option<MemberId>) {
+        // After a restart, this member's state may be older than what it had applied before.
+        if !self.quorum.is_confirmed() {
+            return;
+        }
+        let Some(leader) = leader else { return };
+        let fenced_since = *self.fenced_since.lock();
+        let sent = self.cx.clock.boot();
+        let applied = self.cx.state.read(|state| state.applied());
+        let granted = if leader == self.cx.me {
+            let granted = self.primary.grant(self.cx.me, applied, fenced_since);
+            matches!(tokio::time::timeout(LEASE_REQUEST_TIMEOUT, granted).await, Ok(Ok(())))
+        } else {
+            let request = Request::Member(MemberRequest::Lease { applied, fenced_since });
+            let answer = self.cx.links.call(leader, Channel::Heartbeat, request, LEASE_REQUEST_TIMEOUT).await;
+            matches!(answer, Ok(Response::Member(MemberAnswer::Acknowledged)))
+        };
+        if granted {
+            self.lease.extend(sent);
+        } else {
+            debug!(%leader, "no lease was granted");
+        }
+    }
+
+    /// Requests leases while fencing is enabled. Runs on every member, including the primary.
+    async fn lease_loop(self: Arc<Self>) {
+        let mut applied = self.cx.state.last_non_routine();
+        let mut leadership = self.cx.consensus.leadership();
+        loop {
+            applied.borrow_and_update();
+            if self.cx.needs_lease() {
+                let leader = leadership.borrow_and_update().leader;
+                self.request_lease(leader).await;
+                tokio::select! {
+                    () = tokio::time::sleep(limits::LEASE_REQUEST_INTERVAL) => {}
+                    Ok(()) = leadership.changed() => {}
+                }
+            } else if applied.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Stores on this member's disk that fencing is enabled, so that it is still known after a restart.
+    async fn persist_fence_loop(self: Arc<Self>) {
+        let mut applied = self.cx.state.last_non_routine();
+        loop {
+            applied.borrow_and_update();
+            let since = self.cx.state.read(|state| state.fence().map(|fence| fence.since));
+            let persisted = *self.fenced_since.lock();
+            if let Some(since) = since.filter(|since| persisted != Some(*since)) {
+                info!(
+                    code = Event::FencingEnabled.code(), member = %self.cx.me,
+                    "isolated_service is fence: this member uses keys only while it holds a lease"
+                );
+                match self.cx.consensus.persist_applied(since).await {
+                    Ok(()) => *self.fenced_since.lock() = Some(since),
+                    Err(error) => {
+                        warn!(
+                            code = Event::FencingNotSaved.code(), %error,
+                            "this member has not saved yet that isolated_service is fence"
+                        )
+                    }
+                }
+                tokio::time::sleep(limits::RETRY_PAUSE).await;
+                continue;
+            }
+            if applied.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// In a group with fencing: waits for the read index, so that reads of an object's attributes are
+    /// linearizable. A member without a lease refuses immediately.
+    pub async fn wait_read_index_if_fenced(&self) -> ApiResult<()> {
+        if !self.cx.needs_lease() {
+            return Ok(());
+        }
+        self.check_lease()?;
+        let Ok(result) =
+            tokio::time::timeout(limits::FIND_WAIT, self.quorum.wait_read_index_with_retry()).await
+        else {
+            self.check_lease()?;
+            return Err(ApiError::new(FailureKind::NoQuorum, "no quorum of members is reachable"));
+        };
+        result.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_refusal_counts_only_for_a_process_that_no_primary_has_confirmed() {
+        let ages = [None, Some(limits::RECONNECT_MAX * 2), Some(limits::REFUSAL_LIFETIME)];
+        assert_eq!(ages.map(|age| counts_as_refusal(age, true)), [false, true, false]);
+        assert_eq!(ages.map(|age| counts_as_refusal(age, false)), [false, true, true]);
     }
 }

@@ -1,13 +1,19 @@
 //! The metrics of a member's operations, for Prometheus. All counters are created at the start and are atomic, so counting an
 //! operation takes no lock and no lookup. Labels have only the values that are listed in this file.
 
-use super::latency::Latency;
-use prometheus_client::encoding::prometheus_text;
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use keyraft_protocol::Percentiles;
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
-use std::time::Duration;
 
 /// The content type of [`Metrics::text`] for HTTP.
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
@@ -198,8 +204,94 @@ impl Drop for Pending<'_> {
     }
 }
 
+// A histogram of durations. An observation takes two atomic additions and no lock, so it can be used for
+// every operation.
+
+/// Upper bounds of the buckets, microseconds. Longer times are counted in one more bucket.
+const BOUNDS_MICROS: [u64; 14] = [
+    50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 100_000, 500_000, 1_000_000, 2_000_000,
+    10_000_000,
+];
+
+/// Clones refer to the same histogram.
+#[derive(Clone, Debug, Default)]
+pub struct Latency(Arc<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    counts: [AtomicU64; BOUNDS_MICROS.len() + 1],
+    micros: AtomicU64,
+}
+
+impl Latency {
+    pub fn observe(&self, took: Duration) {
+        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let bucket = BOUNDS_MICROS.partition_point(|bound| *bound < micros);
+        self.0.counts[bucket].fetch_add(1, Ordering::Relaxed);
+        self.0.micros.fetch_add(micros, Ordering::Relaxed);
+    }
+}
+
+impl TypedMetric for Latency {
+    const TYPE: MetricType = MetricType::Histogram;
+}
+
+impl EncodeMetric for Latency {
+    #[expect(clippy::cast_precision_loss, reason = "a monitor reads floating point")]
+    fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
+        let counts: Vec<u64> = self.0.counts.iter().map(|count| count.load(Ordering::Relaxed)).collect();
+        let bounds = BOUNDS_MICROS.iter().map(|micros| *micros as f64 / 1e6).chain([f64::INFINITY]);
+        let buckets: Vec<(f64, u64)> = bounds.zip(counts.iter().copied()).collect();
+        let sum = self.0.micros.load(Ordering::Relaxed) as f64 / 1e6;
+        encoder.encode_histogram::<NoLabelSet>(sum, counts.iter().sum(), &buckets, None)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        Self::TYPE
+    }
+}
+
+/// The percentiles of durations, by the nearest rank. None if there are no durations.
+pub fn percentiles(durations: impl Iterator<Item = Duration>) -> Option<Percentiles> {
+    let mut micros: Vec<u64> =
+        durations.map(|took| u64::try_from(took.as_micros()).unwrap_or(u64::MAX)).collect();
+    micros.sort_unstable();
+    let at = |percent: usize| micros.get((micros.len() * percent).div_ceil(100).checked_sub(1)?).copied();
+    Some(Percentiles { median_micros: at(50)?, p99_micros: at(99)? })
+}
+
+// Computes operations per second from an increasing counter. Pure.
+
+/// The rate over the last few samples.
+#[derive(Debug, Default)]
+pub struct Rate {
+    samples: VecDeque<(Instant, u64)>,
+}
+
+/// The number of samples that the rate is computed from.
+const SAMPLES: usize = 5;
+
+impl Rate {
+    /// Adds a sample, and returns the rate per second since the oldest one.
+    pub fn add_sample(&mut self, now: Instant, count: u64) -> f64 {
+        let rate = self.samples.front().map_or(0.0, |(then, before)| {
+            let span = now.saturating_duration_since(*then).max(Duration::from_millis(1));
+            #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+            let done = count.saturating_sub(*before) as f64;
+            done / span.as_secs_f64()
+        });
+        if self.samples.len() >= SAMPLES {
+            self.samples.pop_front();
+        }
+        self.samples.push_back((now, count));
+        rate
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use keyraft_core::clock::Clock;
+
     use super::*;
 
     #[test]
@@ -232,5 +324,24 @@ mod tests {
     fn label_lists_match_the_enum_order() {
         assert!(Kind::ALL.iter().enumerate().all(|(at, kind)| *kind as usize == at));
         assert!(OperationResult::ALL.iter().enumerate().all(|(at, result)| *result as usize == at));
+    }
+
+    #[test]
+    fn percentiles_use_the_nearest_rank() {
+        let of = |count| percentiles((1..=count).rev().map(Duration::from_micros));
+        assert_eq!(of(0), None);
+        assert_eq!(of(1), Some(Percentiles { median_micros: 1, p99_micros: 1 }));
+        assert_eq!(of(200), Some(Percentiles { median_micros: 100, p99_micros: 198 }));
+    }
+
+    #[test]
+    fn rate_covers_only_recent_samples() {
+        let (mut rate, start) = (Rate::default(), Clock.now());
+        assert_eq!(rate.add_sample(start, 7), 0.0);
+        assert_eq!(rate.add_sample(start + Duration::from_secs(1), 107), 100.0);
+        for second in 2..=10 {
+            rate.add_sample(start + Duration::from_secs(second), 107);
+        }
+        assert_eq!(rate.add_sample(start + Duration::from_secs(11), 107), 0.0, "old samples are not counted");
     }
 }

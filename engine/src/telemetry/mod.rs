@@ -6,24 +6,98 @@
 //! own entries where that matters. The gauges are not kept at all: each scrape formats the answers that the member
 //! gives to `status`.
 
-mod callers; // counts the processes that members serve
 mod client_table; // the operations and errors of each client
-mod latency; // a histogram of durations
 pub mod metrics; // the counters of operations
 pub(crate) mod process_table; // a bounded table of processes
-mod rate; // operations per second
-mod recent_events; // the latest log events
-mod ring; // a ring buffer
 mod status; // the metrics that state the status
-mod steps; // the steps of a change
 
-pub use callers::{CallerTable, count_processes};
 pub use client_table::ClientTable;
 pub use keyraft_engine_cluster::log_throttle::LogThrottle;
-pub use latency::percentiles;
-pub use metrics::{Kind, Metrics, OperationResult};
-pub use rate::Rate;
-pub use recent_events::{recent_events, record_event};
-pub use ring::Ring;
+pub use metrics::{Kind, Metrics, OperationResult, Rate, percentiles};
+pub use process_table::{CallerTable, count_processes};
 pub use status::{OwnStatus, status_metrics};
-pub use steps::step_ended;
+
+use std::collections::VecDeque;
+use std::sync::LazyLock;
+
+use keyraft_core::limits;
+use keyraft_protocol::LoggedEvent;
+use parking_lot::Mutex;
+
+// The latest log events, for the dashboard. Like the log, they belong to the process and not to a member. The
+// program that sets up the log records them.
+
+static EVENTS: LazyLock<Ring<LoggedEvent>> = LazyLock::new(|| Ring::new(limits::RECENT_EVENTS_MAX));
+
+/// Remembers an event. Long texts are truncated.
+pub fn record_event(mut event: LoggedEvent) {
+    for text in [&mut event.code, &mut event.message, &mut event.fields] {
+        text.truncate(text.floor_char_boundary(limits::TEXT_MAX_BYTES));
+    }
+    EVENTS.push(event);
+}
+
+/// The remembered events, oldest first.
+pub fn recent_events() -> Vec<LoggedEvent> {
+    EVENTS.last(limits::RECENT_EVENTS_MAX, |_| true)
+}
+
+// A ring buffer: a new entry replaces the oldest.
+
+/// A ring buffer with a maximum length.
+#[derive(Debug)]
+pub struct Ring<T> {
+    max: usize,
+    entries: Mutex<VecDeque<T>>,
+}
+
+impl<T: Clone> Ring<T> {
+    /// An empty buffer for `max` entries.
+    pub fn new(max: usize) -> Self {
+        Self { max, entries: Mutex::new(VecDeque::new()) }
+    }
+
+    pub fn push(&self, entry: T) {
+        let mut entries = self.entries.lock();
+        let oldest = if entries.len() >= self.max { entries.pop_front() } else { None };
+        entries.push_back(entry);
+        drop(entries);
+        // Dropped after the lock is released.
+        drop(oldest);
+    }
+
+    /// The last `count` entries for which `filter` returns true, oldest first.
+    pub fn last(&self, count: usize, filter: impl Fn(&T) -> bool) -> Vec<T> {
+        let entries = self.entries.lock();
+        let mut found: Vec<T> =
+            entries.iter().rev().filter(|entry| filter(entry)).take(count).cloned().collect();
+        drop(entries);
+        found.reverse();
+        found
+    }
+
+    /// What `select` returns for the entries, oldest first, without copying them.
+    pub fn select<R>(&self, select: impl Fn(&T) -> Option<R>) -> Vec<R> {
+        self.entries.lock().iter().filter_map(select).collect()
+    }
+}
+
+// The steps of a change, for measurements: `dev/create-steps.py` computes their durations from the log.
+
+/// Logs that a step has ended, if the log filter contains `keyraft::steps=trace`.
+pub fn step_ended(step: &'static str) {
+    tracing::trace!(target: "keyraft::steps", step);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_only_the_latest_entries() {
+        let ring = Ring::new(3);
+        (1..=5).for_each(|n| ring.push(n));
+        assert_eq!(ring.last(9, |_| true), [3, 4, 5]);
+        assert_eq!(ring.last(1, |n| n % 2 == 1), [5]);
+    }
+}

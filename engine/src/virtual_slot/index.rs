@@ -2,25 +2,22 @@
 //! selective attribute. Values are stored as keyed 64-bit hashes, so they are short, and nobody can cause
 //! collisions on purpose.
 
-mod counts; // how many keys have each form and lock
-mod postings; // the objects with each hash
+use std::collections::hash_map::RandomState;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::BuildHasher;
+use std::ops::Deref;
+use std::sync::Arc;
 
-use super::key_lock;
-use super::redact::{has_public_value, visible};
-use counts::KeyForm;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyLock,
-    ObjectClass, ObjectId, Version, WrapAlgorithm,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyAlgorithm,
+    KeyLock, ObjectClass, ObjectId, TokenCapabilities, UnsupportedReason, Version, WrapAlgorithm,
 };
 use keyraft_kmip::{IndexEntry, Term};
 use keyraft_policy::key_values::remove_secret_value;
 use keyraft_policy::object_flags::{FLAGS, Flags, ObjectFlags};
-use postings::Postings;
-use std::collections::BTreeMap;
-use std::collections::hash_map::RandomState;
-use std::hash::BuildHasher;
-use std::ops::Deref;
-use std::sync::Arc;
+
+use super::key_lock;
+use super::redact::{has_public_value, visible};
 
 /// The data about an object that is kept in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -263,6 +260,153 @@ fn has_posting(hash: u64) -> bool {
 /// True for attributes in the bit masks.
 fn is_flag(attribute: A, value: &V) -> bool {
     matches!(value, V::Bool(_)) && FLAGS.contains(&attribute)
+}
+
+// Counts keys by their form and their lock, so that `status` need not read every entry.
+
+/// What decides whether a token can hold a secret or private key.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct KeyForm {
+    algorithm: KeyAlgorithm,
+    is_wrapped: bool,
+}
+
+impl KeyForm {
+    fn unsupported_by(&self, token: &TokenCapabilities) -> Option<UnsupportedReason> {
+        if token.has_not_announced(self.algorithm) {
+            return (self.is_wrapped && token.is_embedded()).then_some(UnsupportedReason::InMemoryOnly);
+        }
+        token.supports(self.algorithm, !self.is_wrapped).err()
+    }
+}
+
+impl Entry {
+    /// Why a token cannot hold this key in the form in which it is stored, as far as its capabilities show that.
+    pub fn unsupported_by(&self, token: &TokenCapabilities) -> Option<UnsupportedReason> {
+        self.key_form()?.unsupported_by(token)
+    }
+
+    fn key_form(&self) -> Option<KeyForm> {
+        let algorithm = self.algorithm.filter(|_| self.class.is_resident())?;
+        Some(KeyForm { algorithm, is_wrapped: self.is_wrapped })
+    }
+}
+
+impl Index {
+    fn count_key(&mut self, entry: &Entry, change: i64) {
+        if let Some(form) = entry.key_form() {
+            *self.form_counts.entry(form).or_default() += change;
+        }
+        let [locked, was_unlocked, unlocked] = &mut self.lock_counts;
+        let count = match entry.lock {
+            Some(KeyLock::Locked) => locked,
+            Some(KeyLock::WasUnlocked) => was_unlocked,
+            Some(KeyLock::Unlocked(_)) => unlocked,
+            None => return,
+        };
+        *count = count.saturating_add_signed(change);
+    }
+
+    /// The numbers of keys that are locked, that were unlocked, and that are unlocked.
+    pub fn lock_counts(&self) -> [u64; 3] {
+        self.lock_counts
+    }
+
+    /// True if no entry is [unsupported](Entry::unsupported_by) by this token. It reads none of them.
+    pub fn is_supported_by(&self, token: &TokenCapabilities) -> bool {
+        self.form_counts.iter().all(|(form, count)| *count == 0 || form.unsupported_by(token).is_none())
+    }
+
+    /// The number of objects, and the length of all their attribute values.
+    pub fn size(&self) -> (usize, usize) {
+        (self.entries.len(), self.bytes)
+    }
+}
+
+// The ids of the objects that have an attribute value, by the hash of that value.
+
+/// The objects with a certain value. Most values occur only in one key or key pair.
+enum Posting {
+    One(ObjectId),
+    /// In ascending order.
+    Two([ObjectId; 2]),
+    #[expect(
+        clippy::box_collection,
+        reason = "the other variants are smaller, and there are millions of them"
+    )]
+    Many(Box<BTreeSet<ObjectId>>),
+}
+
+impl Posting {
+    fn len(&self) -> usize {
+        match self {
+            Self::One(_) => 1,
+            Self::Two(_) => 2,
+            Self::Many(ids) => ids.len(),
+        }
+    }
+
+    /// Adds an id that it does not contain.
+    fn insert(&mut self, id: ObjectId) {
+        match self {
+            Self::One(one) => *self = Self::Two([id.min(*one), id.max(*one)]),
+            Self::Two([first, second]) => *self = Self::Many(Box::new([*first, *second, id].into())),
+            Self::Many(ids) => {
+                ids.insert(id);
+            }
+        }
+    }
+
+    /// Removes an id that it contains. True if none is left.
+    fn remove(&mut self, id: ObjectId) -> bool {
+        match self {
+            Self::One(_) => true,
+            Self::Two([first, second]) => {
+                *self = Self::One(if *first == id { *second } else { *first });
+                false
+            }
+            Self::Many(ids) => {
+                ids.remove(&id);
+                ids.is_empty()
+            }
+        }
+    }
+
+    fn from(&self, from: ObjectId) -> Box<dyn Iterator<Item = ObjectId> + '_> {
+        let few = match self {
+            Self::One(one) => std::slice::from_ref(one),
+            Self::Two(two) => two,
+            Self::Many(ids) => return Box::new(ids.range(from..).copied()),
+        };
+        Box::new(few.iter().copied().filter(move |id| *id >= from))
+    }
+}
+
+/// The postings by hash. A table that grows is copied at once, which blocks all operations. So there are many small ones.
+struct Postings([HashMap<u64, Posting>; 256]);
+
+impl Default for Postings {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| HashMap::new()))
+    }
+}
+
+impl Postings {
+    fn get(&self, hash: u64) -> Option<&Posting> {
+        self.0[usize::from(hash as u8)].get(&hash)
+    }
+
+    fn insert(&mut self, hash: u64, id: ObjectId) {
+        let posting = self.0[usize::from(hash as u8)].entry(hash);
+        posting.and_modify(|posting| posting.insert(id)).or_insert(Posting::One(id));
+    }
+
+    fn remove(&mut self, hash: u64, id: ObjectId) {
+        let table = &mut self.0[usize::from(hash as u8)];
+        if table.get_mut(&hash).is_some_and(|posting| posting.remove(id)) {
+            table.remove(&hash);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,21 @@
-//! The mechanisms that at least one member's token has and that groups support.
+//! What the members' tokens can do: their mechanisms, the inputs that these accept, and the keys that they can use.
 
-use cryptoki_sys::{CKF_GENERATE, CKF_HW, CKK_AES, CKK_RSA, CKM_GENERIC_SECRET_KEY_GEN};
-use keyraft_core::domain::{KeyAlgorithm, MechanismInfo, SupportedMechanism, TokenCapabilities, WeakKeys};
+use cryptoki_sys::{
+    CKF_DERIVE, CKF_GENERATE, CKF_HW, CKF_UNWRAP, CKF_WRAP, CKK_AES, CKK_RSA, CKM_GENERIC_SECRET_KEY_GEN,
+    CKM_RSA_AES_KEY_WRAP, CKM_RSA_PKCS, CKM_RSA_PKCS_OAEP, CKM_RSA_PKCS_PSS, CKM_RSA_X_509,
+    CKR_CURVE_NOT_SUPPORTED, CKR_KEY_HANDLE_INVALID, CKR_KEY_SIZE_RANGE,
+};
+use keyraft_core::domain::input_lengths::{self, LengthError};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, KeyAlgorithm, Mechanism, MechanismInfo, ObjectClass,
+    SupportedMechanism, TokenCapabilities, UseKind, WeakKeys,
+};
 use keyraft_core::limits::SECRET_MAX_BYTES;
+use keyraft_custody::key_value::invalid;
+use keyraft_protocol::{ApiError, ApiResult};
 use keyraft_state::State;
+
+// The mechanisms that at least one member's token has and that groups support.
 
 /// What decides which new keys a group accepts.
 pub struct KeyRules<'a> {
@@ -112,13 +124,119 @@ fn bounding_keys(row: &SupportedMechanism) -> Vec<(KeyAlgorithm, u64)> {
     secrets.chain(pairs.map(|key| (key, size(key)))).collect()
 }
 
+// Checks an application's mechanism, and the lengths of its inputs, before a token sees them. The key was checked
+// by [`keyraft_policy::key_uses`].
+
+/// Checks the mechanism for a function (CKF_), and then the lengths for the type of the key.
+fn check(
+    key: Option<KeyAlgorithm>,
+    mechanism: &Mechanism,
+    function: u64,
+    lengths: impl FnOnce(KeyAlgorithm) -> Result<(), LengthError>,
+) -> ApiResult<()> {
+    SupportedMechanism::check(mechanism, function).map_err(|error| ApiError::pkcs11(error.code(), error))?;
+    lengths(key_type(key)?).map_err(|error| ApiError::pkcs11(error.code, error))
+}
+
+fn key_type(key: Option<KeyAlgorithm>) -> ApiResult<KeyAlgorithm> {
+    key.ok_or_else(|| ApiError::pkcs11(CKR_KEY_HANDLE_INVALID, "the object is not a key"))
+}
+
+/// C_Sign, C_Encrypt and the similar functions.
+///
+/// # Errors
+/// The CKR_ constant with the reason.
+pub fn check_use(
+    key: Option<KeyAlgorithm>,
+    kind: &UseKind,
+    mechanism: &Mechanism,
+    data: &[u8],
+) -> ApiResult<()> {
+    check(key, mechanism, kind.function(), |key| input_lengths::check_use(key, kind, mechanism, data.len()))
+}
+
+/// C_WrapKey by a token with these capabilities.
+///
+/// # Errors
+/// The CKR_ constant with the reason.
+pub fn check_wrap(
+    wrapping: Option<KeyAlgorithm>,
+    mechanism: &Mechanism,
+    key: Option<KeyAlgorithm>,
+    token: &TokenCapabilities,
+) -> ApiResult<()> {
+    let key = key_type(key)?;
+    check(wrapping, mechanism, CKF_WRAP, |wrapping| input_lengths::check_wrap(wrapping, mechanism, key))?;
+    let is_odd = key.representative() == KeyAlgorithm::ODD_SECRET;
+    if (mechanism.is_rfc5649() || mechanism.number == CKM_RSA_AES_KEY_WRAP) && is_odd && !token.exact_lengths
+    {
+        let text = format!(
+            "this token would append zeros to a key of type {key}, and unwrap another key: wrap it with RSA-OAEP"
+        );
+        return Err(ApiError::pkcs11(CKR_KEY_SIZE_RANGE, text).token_limit());
+    }
+    Ok(())
+}
+
+/// C_UnwrapKey.
+///
+/// # Errors
+/// The CKR_ constant with the reason.
+pub fn check_unwrap(key: Option<KeyAlgorithm>, mechanism: &Mechanism, wrapped: &[u8]) -> ApiResult<()> {
+    check(key, mechanism, CKF_UNWRAP, |key| input_lengths::check_unwrap(key, mechanism, wrapped.len()))
+}
+
+/// C_DeriveKey, with the CKA_VALUE_LEN of its template.
+///
+/// # Errors
+/// The CKR_ constant with the reason.
+pub fn check_derive(
+    base: Option<KeyAlgorithm>,
+    mechanism: &Mechanism,
+    value_len: Option<u64>,
+) -> ApiResult<()> {
+    check(base, mechanism, CKF_DERIVE, |base| input_lengths::check_derive(base, mechanism, value_len))
+}
+
+// Whether any member's token can use a new key.
+
+/// Refuses a public key of a size or on a curve that no member's token supports.
+///
+/// # Errors
+/// ATTRIBUTE_VALUE_INVALID or CURVE_NOT_SUPPORTED.
+pub fn check_usable<'a>(
+    record: &AttributeRecord,
+    mut members: impl Iterator<Item = &'a TokenCapabilities>,
+) -> ApiResult<()> {
+    const RSA: [u64; 4] = [CKM_RSA_PKCS, CKM_RSA_X_509, CKM_RSA_PKCS_OAEP, CKM_RSA_PKCS_PSS];
+    if let Some(key) = record.algorithm.filter(|key| key.is_optional_curve())
+        && !members.any(|token| token.supports(key, true).is_ok())
+    {
+        let text =
+            format!("no member's token has keys of type {key}: add a member with {}", key.known_tokens());
+        return Err(ApiError::pkcs11(CKR_CURVE_NOT_SUPPORTED, text));
+    }
+    let (ObjectClass::PublicKey, Some(KeyAlgorithm::Rsa { bits })) = (record.class, record.algorithm) else {
+        return Ok(());
+    };
+    let supports = |info: &MechanismInfo| {
+        RSA.contains(&info.number) && (info.min_key..=info.max_key).contains(&u64::from(bits))
+    };
+    if members.any(|token| token.mechanisms.iter().any(supports)) {
+        return Ok(());
+    }
+    Err(invalid(A::MODULUS, &format!("no member's token uses RSA keys of {bits} bits")))
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use cryptoki_sys::CKR_ATTRIBUTE_VALUE_INVALID;
     use cryptoki_sys::{
         CKF_SIGN, CKM_AES_KEY_WRAP_KWP, CKM_AES_KEY_WRAP_PAD, CKM_ECDSA, CKM_ECDSA_SHA256, CKM_MD5_HMAC,
     };
     use keyraft_core::domain::WrapAlgorithm;
+    use keyraft_protocol::FailureKind;
 
     fn rules() -> KeyRules<'static> {
         KeyRules::new(&State::default(), &|_| false)
@@ -180,5 +298,29 @@ pub(crate) mod tests {
                 [info(0, smallest, 4096, 0x1_0000), MechanismInfo { min_key: 1024, ..rsa }, ecdsa]
             );
         }
+    }
+
+    pub(crate) fn code<T>(result: ApiResult<T>) -> u64 {
+        match result.map(|_| ()).expect_err("refused").kind {
+            FailureKind::Pkcs11 { code } => code,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn rsa_public_key_needs_a_token_for_its_size() {
+        let (algorithm, attributes) = (KeyAlgorithm::Rsa { bits: 512 }, [].into());
+        let record =
+            AttributeRecord { class: ObjectClass::PublicKey, algorithm: Some(algorithm), attributes };
+        let mechanism = |number, min_key, max_key| MechanismInfo { number, min_key, max_key, flags: 0 };
+        let check = |members: &[&[MechanismInfo]]| {
+            let tokens: Vec<_> = members.iter().map(|listed| token(listed, false)).collect();
+            check_usable(&record, tokens.iter())
+        };
+        let (large, other, small) =
+            ([mechanism(1, 1024, 4096)], [mechanism(2, 0, 9999)], [mechanism(1, 512, 4096)]);
+        assert_eq!(code(check(&[])), CKR_ATTRIBUTE_VALUE_INVALID);
+        assert_eq!(code(check(&[&large, &other])), CKR_ATTRIBUTE_VALUE_INVALID);
+        assert_eq!(check(&[&large, &small]), Ok(()));
     }
 }

@@ -234,89 +234,6 @@ impl State {
     }
 }
 
-#[cfg(test)]
-pub(crate) mod tests {
-    use super::*;
-    use crate::raft::LeaderId;
-    use crate::tests::fixtures::{group_at, group_of_three};
-    use keyraft_core::domain::{Feature, MemberId};
-    use openraft::EntryPayload;
-
-    fn entry(state: &State, term: u64, command: Command) -> Entry {
-        let log_id = LogId::new(LeaderId { term }, state.applied().0 + 1);
-        Entry { log_id, payload: EntryPayload::Normal(command) }
-    }
-
-    /// Applies a command like a member.
-    pub fn commit(state: &mut State, term: u64, command: Command) {
-        let entry = entry(state, term, command.clone());
-        state.apply(LogIndex(entry.log_id.index), command);
-        state.extend_history(EntryDigest::of(&entry).expect("encodes")).expect("encodes");
-    }
-
-    pub fn group() -> State {
-        let mut state = group_of_three();
-        commit(&mut state, 1, Command::MarkTerm([1; 16]));
-        state
-    }
-
-    fn weight(weight: u32) -> Command {
-        Command::SetWeight { member: MemberId(1), weight }
-    }
-
-    /// Members of different releases would otherwise report a conflict.
-    #[test]
-    fn digests_are_those_of_release_0_3_0() {
-        let mut state = group_at(Feature::Base.level());
-        commit(&mut state, 1, Command::MarkTerm([1; 16]));
-        commit(&mut state, 1, weight(2));
-        let (last, mark) = state.position().digests.expect("has digests");
-        assert_eq!(
-            [last, mark].map(|digest| data_encoding::HEXLOWER.encode(&digest.0)),
-            ["a8ffdbbbec1db3cd852a8569480e5c64", "574970f236ab22bc17027fa3607327ab"]
-        );
-    }
-
-    #[test]
-    fn other_entry_with_the_same_term_and_index_is_found_also_after_a_checkpoint() {
-        let (before, mut one, mut other) = (group(), group(), group());
-        commit(&mut one, 1, weight(2));
-        commit(&mut other, 1, weight(3));
-        let one: State = codec::decode(&codec::encode(&one).expect("encodes"), 1 << 20).expect("decodes");
-        assert_eq!(one.relation_of(other.position()), Relation::Diverged);
-        assert_eq!(one.relation_of(before.position()), Relation::Contained);
-        assert_eq!(before.relation_of(one.position()), Relation::Ahead);
-        assert!(one.history.has_applied_other_than(&entry(&before, 1, weight(3))));
-        assert!(!one.history.has_applied_other_than(&entry(&before, 1, weight(2))));
-        assert!(!one.history.has_applied_other_than(&entry(&one, 1, weight(3))));
-    }
-
-    #[test]
-    fn position_that_is_older_than_the_digests_is_compared_by_its_mark() {
-        let (mut ahead, mut lost) = (group(), group());
-        commit(&mut ahead, 2, Command::MarkTerm([2; 16]));
-        commit(&mut lost, 2, Command::MarkTerm([3; 16]));
-        [&mut ahead, &mut lost].into_iter().for_each(|state| commit(state, 2, weight(2)));
-        let behind = ahead.position();
-        (0..HISTORY_DIGESTS_MAX).for_each(|_| commit(&mut ahead, 2, weight(2)));
-        assert_eq!(ahead.history.digests.len(), HISTORY_DIGESTS_MAX);
-        assert_eq!(ahead.relation_of(behind), Relation::Contained);
-        assert_eq!(ahead.relation_of(lost.position()), Relation::Diverged);
-    }
-
-    #[test]
-    fn only_a_follower_of_the_same_term_may_be_ahead_of_its_leader() {
-        let (mut leader, mut lost) = (group(), group());
-        commit(&mut leader, 2, Command::MarkTerm([2; 16]));
-        let mut follower = leader.clone();
-        commit(&mut follower, 2, weight(2));
-        (0..2).for_each(|_| commit(&mut lost, 1, weight(2)));
-        assert!(leader.is_ahead_in_other_term(lost.position(), 2));
-        assert!(!leader.is_ahead_in_other_term(follower.position(), 2));
-        assert!(!leader.is_ahead_in_other_term(lost.position(), 3), "its own term has no mark yet");
-    }
-}
-
 // Members whose history differs from the group's, and what only such a member knows.
 
 impl State {
@@ -409,13 +326,90 @@ impl State {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use super::*;
+    use crate::raft::LeaderId;
+    use crate::tests::fixtures::{create_objects, object, remove_objects, request_context};
+    use crate::tests::fixtures::{group_at, group_of_three};
     use keyraft_core::domain::{
         ContentKey, Fingerprint, Generation, Name, ObjectClass, PartitionId, Version,
     };
+    use keyraft_core::domain::{Feature, MemberId};
+    use openraft::EntryPayload;
 
-    use super::*;
-    use crate::tests::fixtures::{create_objects, object, remove_objects, request_context};
+    fn entry(state: &State, term: u64, command: Command) -> Entry {
+        let log_id = LogId::new(LeaderId { term }, state.applied().0 + 1);
+        Entry { log_id, payload: EntryPayload::Normal(command) }
+    }
+
+    /// Applies a command like a member.
+    pub fn commit(state: &mut State, term: u64, command: Command) {
+        let entry = entry(state, term, command.clone());
+        state.apply(LogIndex(entry.log_id.index), command);
+        state.extend_history(EntryDigest::of(&entry).expect("encodes")).expect("encodes");
+    }
+
+    pub fn group() -> State {
+        let mut state = group_of_three();
+        commit(&mut state, 1, Command::MarkTerm([1; 16]));
+        state
+    }
+
+    fn weight(weight: u32) -> Command {
+        Command::SetWeight { member: MemberId(1), weight }
+    }
+
+    /// Members of different releases would otherwise report a conflict.
+    #[test]
+    fn digests_are_those_of_release_0_3_0() {
+        let mut state = group_at(Feature::Base.level());
+        commit(&mut state, 1, Command::MarkTerm([1; 16]));
+        commit(&mut state, 1, weight(2));
+        let (last, mark) = state.position().digests.expect("has digests");
+        assert_eq!(
+            [last, mark].map(|digest| data_encoding::HEXLOWER.encode(&digest.0)),
+            ["a8ffdbbbec1db3cd852a8569480e5c64", "574970f236ab22bc17027fa3607327ab"]
+        );
+    }
+
+    #[test]
+    fn other_entry_with_the_same_term_and_index_is_found_also_after_a_checkpoint() {
+        let (before, mut one, mut other) = (group(), group(), group());
+        commit(&mut one, 1, weight(2));
+        commit(&mut other, 1, weight(3));
+        let one: State = codec::decode(&codec::encode(&one).expect("encodes"), 1 << 20).expect("decodes");
+        assert_eq!(one.relation_of(other.position()), Relation::Diverged);
+        assert_eq!(one.relation_of(before.position()), Relation::Contained);
+        assert_eq!(before.relation_of(one.position()), Relation::Ahead);
+        assert!(one.history.has_applied_other_than(&entry(&before, 1, weight(3))));
+        assert!(!one.history.has_applied_other_than(&entry(&before, 1, weight(2))));
+        assert!(!one.history.has_applied_other_than(&entry(&one, 1, weight(3))));
+    }
+
+    #[test]
+    fn position_that_is_older_than_the_digests_is_compared_by_its_mark() {
+        let (mut ahead, mut lost) = (group(), group());
+        commit(&mut ahead, 2, Command::MarkTerm([2; 16]));
+        commit(&mut lost, 2, Command::MarkTerm([3; 16]));
+        [&mut ahead, &mut lost].into_iter().for_each(|state| commit(state, 2, weight(2)));
+        let behind = ahead.position();
+        (0..HISTORY_DIGESTS_MAX).for_each(|_| commit(&mut ahead, 2, weight(2)));
+        assert_eq!(ahead.history.digests.len(), HISTORY_DIGESTS_MAX);
+        assert_eq!(ahead.relation_of(behind), Relation::Contained);
+        assert_eq!(ahead.relation_of(lost.position()), Relation::Diverged);
+    }
+
+    #[test]
+    fn only_a_follower_of_the_same_term_may_be_ahead_of_its_leader() {
+        let (mut leader, mut lost) = (group(), group());
+        commit(&mut leader, 2, Command::MarkTerm([2; 16]));
+        let mut follower = leader.clone();
+        commit(&mut follower, 2, weight(2));
+        (0..2).for_each(|_| commit(&mut lost, 1, weight(2)));
+        assert!(leader.is_ahead_in_other_term(lost.position(), 2));
+        assert!(!leader.is_ahead_in_other_term(follower.position(), 2));
+        assert!(!leader.is_ahead_in_other_term(lost.position(), 3), "its own term has no mark yet");
+    }
 
     fn create(state: &mut State, term: u64, id: u64) {
         let content = ContentKey { object: ObjectId(id), version: Version(1), generation: Generation(1) };

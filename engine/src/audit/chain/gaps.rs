@@ -1,6 +1,6 @@
 //! Finds what the logs of a group lack although nobody has changed them.
 
-use crate::audit::recording::own_records::{MEMBER_LIST, MEMBER_START, MEMBER_STOP};
+use crate::audit::recording::callers::{MEMBER_LIST, MEMBER_START, MEMBER_STOP};
 use crate::audit::recording::uses;
 use crate::audit::task::queue::RECORDS_LOST;
 use crate::audit::{Record, share};

@@ -329,7 +329,7 @@ impl AuditLog {
             () = self.delete_old_files() => {}
         }
         self.status.write().is_closed = true;
-        self.record_own(Record::new(super::recording::own_records::MEMBER_STOP));
+        self.record_own(Record::new(super::recording::callers::MEMBER_STOP));
         if !self.write_queue(&disk).await {
             error!(
                 code = Event::AuditRecordsLost.code(),

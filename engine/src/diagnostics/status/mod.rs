@@ -3,21 +3,27 @@
 //! A member only reports facts, from its own state and without a quorum. `engine/keyraft/src/operations/status` judges
 //! them, and explains why the caller does that.
 
-mod certificates; // when certificates expire
 mod coverage; // which members have which objects
 mod health; // the health of all members, and recent operations
-mod standing; // whether a primary confirms this member
+
+use futures::future::join_all;
+use keyraft_core::domain::{HostPort, KeyAlgorithm, LeaveReason, MemberId, Role};
+use keyraft_core::limits;
+use keyraft_core::mutant::{self, Mutant};
+use keyraft_protocol::compat::SEALED_PIN_MARK;
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, CertificateReport, Expiry, ExpiryKind, FailureKind, GroupStatus,
+    MemberStatus, Standing,
+};
+use keyraft_state::{ClientExpiryKind, State, SyncState};
 
 use super::Diagnostics;
 use crate::access::partition_rows;
 use crate::backup::backup_status;
+use crate::context::calls;
 use crate::keyring::{lock_status, may_pass_by_value, smk_status};
 use crate::telemetry::OwnStatus;
-use keyraft_core::domain::{KeyAlgorithm, LeaveReason, Role};
-use keyraft_core::limits;
-use keyraft_protocol::compat::SEALED_PIN_MARK;
-use keyraft_protocol::{Answer, GroupStatus, MemberStatus};
-use keyraft_state::{State, SyncState};
+use crate::transport::pki;
 
 impl Diagnostics {
     pub fn status(&self) -> Answer {
@@ -133,5 +139,128 @@ impl Diagnostics {
                 is_from_removed_member: state.has_removed(self.cx.me),
             }
         })
+    }
+}
+
+// Whether a primary confirms this member now.
+
+impl Diagnostics {
+    /// Asks the primary. This member's own state says only what was true when it last heard of one.
+    pub async fn standing(&self) -> Standing {
+        let confirmed = self.confirm().await;
+        let conflicts = self.conflicts();
+        let in_sync = self.cx.state.read(State::in_sync).into_iter().collect();
+        let mut diverged = self.cx.other_members();
+        diverged.retain(|member| self.cx.consensus.has_diverged(*member));
+        Standing { unconfirmed: confirmed.err().map(|failure| failure.message), in_sync, conflicts, diverged }
+    }
+
+    fn conflicts(&self) -> Vec<MemberId> {
+        match self.cx.consensus.conflict() {
+            Some(_) => vec![self.cx.me],
+            None => self.cx.members_in_conflict(),
+        }
+    }
+
+    async fn confirm(&self) -> ApiResult<()> {
+        self.processes.check_not_copy()?;
+        self.cx.check_own_history()?;
+        self.cx.check_upgraded()?;
+        self.cx.check_formed()?;
+        if mutant::is_on(Mutant::TrustOwnState) {
+            return Ok(());
+        }
+        let patience = self.quorum.quorum_patience(limits::ATTEMPT);
+        let mut last =
+            ApiError::new(FailureKind::NoQuorum, "no primary answers, or none reaches this member");
+        let attempts = async {
+            loop {
+                match self.quorum.wait_confirmed_index().await {
+                    // The others may not be able to take its vote without its help, which they refuse.
+                    Ok(_) if self.has_removed_voter() => {
+                        last = ApiError::new(
+                            FailureKind::NoQuorum,
+                            "a removed member still counts for the quorum",
+                        );
+                    }
+                    // A member that can only call out gets the read index too, but no longer helps to form a quorum.
+                    Ok(_) if self.cx.has_primary_contact() => return,
+                    Ok(_) => {}
+                    Err(failure) => last = failure,
+                }
+                tokio::time::sleep(limits::RETRY_PAUSE).await;
+            }
+        };
+        let confirmed = tokio::time::timeout(patience, attempts).await;
+        confirmed.map_err(|_| last)
+    }
+
+    fn has_removed_voter(&self) -> bool {
+        let members = self.cx.members();
+        self.cx.consensus.voters().iter().any(|voter| !members.contains(voter))
+    }
+}
+
+// The ends of the certificates that others check. Those between members and modules end no access, so they are left out.
+
+impl Diagnostics {
+    /// Those of this member's KMIP port.
+    pub fn port_certificates(&self) -> CertificateReport {
+        let me = self.cx.me;
+        CertificateReport {
+            now: self.cx.clock.unix(),
+            expiries: self.kmip_port.iter().flat_map(|port| port.expiries(me)).collect(),
+            problems: self.kmip_port.iter().filter_map(|port| Some((me, port.problem()?))).collect(),
+            ports: self.kmip_address().into_iter().collect(),
+            newer_than_backup: Vec::new(),
+        }
+    }
+
+    /// A port that listens on all addresses is reached at the member's advertised host.
+    fn kmip_address(&self) -> Option<String> {
+        let listen = self.kmip_port.as_ref()?.config().listen;
+        if !listen.ip().is_unspecified() {
+            return Some(listen.to_string());
+        }
+        let advertised =
+            self.cx.state.read(|state| state.member(self.cx.me).map(|row| row.info.address.clone()))?;
+        Some(HostPort { port: listen.port(), ..HostPort::parse(&advertised)? }.to_string())
+    }
+
+    /// Also those of the KMIP CA and of the clients.
+    pub fn known_certificates(&self) -> CertificateReport {
+        let mut report = self.port_certificates();
+        let (authority, clients) = self
+            .cx
+            .state
+            .read(|state| (state.kmip_authority().cloned(), state.clients().expiries(report.now)));
+        report.expiries.extend(
+            authority.and_then(|ca| pki::kmip::expiry(ExpiryKind::KmipAuthority, &ca.certificate).ok()),
+        );
+        report.expiries.extend(clients.into_iter().map(|row| {
+            let kind = match row.kind {
+                ClientExpiryKind::Certificate => ExpiryKind::Client,
+                ClientExpiryKind::Overlap => ExpiryKind::Overlap,
+                ClientExpiryKind::OverlapUnused => ExpiryKind::OverlapUnused,
+            };
+            Expiry { kind, name: row.client.to_string(), at: row.at }
+        }));
+        report
+    }
+
+    /// Also those of the other members' ports, the earliest first. It does not wait for members that are out of sync.
+    pub async fn certificates(&self) -> Answer {
+        let mut others = self.cx.state.read(State::required);
+        others.retain(|member| *member != self.cx.me);
+        let ask = |member| self.cx.call_member(member, calls::certificates(), limits::HEALTH_REPORT_TIMEOUT);
+        let mut all = self.known_certificates();
+        for report in join_all(others.into_iter().map(ask)).await.into_iter().flatten() {
+            all.expiries.extend(report.expiries);
+            all.problems.extend(report.problems);
+            all.ports.extend(report.ports);
+        }
+        all.newer_than_backup = self.cx.state.read(State::clients_newer_than_backup);
+        all.expiries.sort_by_key(|expiry| expiry.at);
+        Answer::Certificates(all)
     }
 }

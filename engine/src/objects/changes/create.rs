@@ -2,8 +2,8 @@
 
 use crate::objects::Objects;
 use crate::objects::call::SlotError;
-use crate::objects::creation::replication::Destination;
-use crate::objects::creation::source::{ObjectSource, origin_of};
+use crate::objects::creation::Destination;
+use crate::objects::creation::plan::{ObjectSource, origin_of};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, PartitionId};
 use keyraft_custody::envelope;
 use keyraft_policy::{Caller, Permit};

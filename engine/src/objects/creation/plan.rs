@@ -1,28 +1,32 @@
 //! Checks a request that creates objects, by whichever function of PKCS#11. The result is an [`ObjectSource`]. No token
 //! is called here.
 
-use super::source::{ObjectSource, PartSource, templates_of};
-use crate::context::Context;
-use crate::objects::call::{SlotError, is_kmip};
-use crate::objects::lookup::{Lookup, OpenedObject};
-use crate::reconciler::ObjectIndex;
-use crate::virtual_slot::template::{self, ImportPlan, ImportedObject, Provenance};
-use crate::virtual_slot::{certificate, check_usable, inputs, key_lock};
+use std::sync::Arc;
+
 use cryptoki_sys::{
     CKK_GENERIC_SECRET, CKM_HKDF_DATA, CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY,
     CKR_KEY_HANDLE_INVALID, CKR_KEY_SIZE_RANGE, CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT,
     CKR_UNWRAPPING_KEY_HANDLE_INVALID, CKR_WRAPPED_KEY_LEN_RANGE,
 };
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyAlgorithm,
-    Mechanism, MlKem, ObjectClass,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
+    Generation, KeyAlgorithm, Mechanism, MlKem, ObjectClass, ObjectId,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{KeyUsage, check_trusted, may_see_private, may_touch, may_unwrap, may_use};
+use keyraft_policy::names::Origin;
 use keyraft_policy::{Caller, ObjectFlags, Permit, key_owner, usages};
 use keyraft_protocol::{ApiError, ApiResult, Batch, BatchPart, CreateMethod, FailureKind, KeyRef, Role};
 use keyraft_state::State;
-use std::sync::Arc;
+use keyraft_token::UsedKey;
+use zeroize::Zeroizing;
+
+use crate::context::Context;
+use crate::objects::call::{SlotError, is_kmip};
+use crate::objects::lookup::{Lookup, OpenedObject};
+use crate::reconciler::ObjectIndex;
+use crate::virtual_slot::template::{self, ImportPlan, ImportedObject, KeyPlan, PairPlan, Provenance};
+use crate::virtual_slot::{certificate, check_usable, key_lock, mechanisms};
 
 /// Labels, ids and contents in the condition of a batch.
 const CONDITION_VALUES_MAX: usize = 8 * limits::OBJECTS_PER_BATCH_MAX;
@@ -79,7 +83,7 @@ impl Planner {
                 may_unwrap(record, mechanism.number, permit)?;
                 let plan = self.plan_unwrapped_key(record, template, permit)?;
                 check_trusted(&plan.attributes, permit)?;
-                inputs::check_unwrap(record.algorithm, mechanism, wrapped)?;
+                mechanisms::check_unwrap(record.algorithm, mechanism, wrapped)?;
                 ObjectSource::Unwrapped {
                     plan,
                     mechanism: mechanism.clone(),
@@ -157,7 +161,7 @@ impl Planner {
         let mechanism = mechanism.clone();
         if mechanism.number == CKM_HKDF_DATA {
             let (data, length) = template::derived_data(template, record)?;
-            inputs::check_derive(record.algorithm, &mechanism, length)?;
+            mechanisms::check_derive(record.algorithm, &mechanism, length)?;
             return Ok(ObjectSource::DerivedData { record: data, length, mechanism, base });
         }
         let required = record.attributes.get(&A::DERIVE_TEMPLATE);
@@ -169,7 +173,7 @@ impl Planner {
         let template = template::with_required(template, Some(&V::Template(demanded)))?;
         let plan = template::unwrap_or_derive_template(&template, required, default)?;
         check_trusted(&plan.attributes, permit)?;
-        inputs::check_derive(record.algorithm, &mechanism, plan.value_len)?;
+        mechanisms::check_derive(record.algorithm, &mechanism, plan.value_len)?;
         Ok(ObjectSource::Derived { plan, mechanism, base, provenance })
     }
 
@@ -335,4 +339,195 @@ fn check_form(Batch { parts, condition }: &Batch) -> Result<(), String> {
         return Err("the condition has too many values, or others than labels, ids and contents".into());
     }
     Ok(())
+}
+
+// How objects are created, as the checks of a request hand it to the token. Pure.
+
+/// How objects are created, after their templates were checked.
+pub(crate) enum ObjectSource {
+    /// The token generates a secret key.
+    Key {
+        plan: KeyPlan,
+        mechanism: u64,
+    },
+    /// The token generates a key pair.
+    Pair {
+        plan: PairPlan,
+        mechanism: u64,
+    },
+    /// The token imports a value.
+    Value {
+        plan: KeyPlan,
+        value: Zeroizing<Vec<u8>>,
+    },
+    /// An object without a key, or a copy of a key that is wrapped under `generation`.
+    Record {
+        generation: Option<Generation>,
+        content: Box<EnvelopeContent>,
+    },
+    /// The token unwraps it with a key of the application.
+    Unwrapped {
+        plan: ImportPlan,
+        mechanism: Mechanism,
+        unwrapping: UsedKey,
+        wrapped: Vec<u8>,
+    },
+    /// The token derives it from a key of the application.
+    Derived {
+        plan: ImportPlan,
+        mechanism: Mechanism,
+        base: UsedKey,
+        provenance: Provenance,
+    },
+    /// The token derives the value of a data object from a key of the application.
+    DerivedData {
+        record: AttributeRecord,
+        length: Option<u64>,
+        mechanism: Mechanism,
+        base: UsedKey,
+    },
+    /// The token decapsulates it from a ciphertext, or encapsulates it if there is none.
+    Encapsulated {
+        plan: ImportPlan,
+        mechanism: Mechanism,
+        key: UsedKey,
+        ciphertext: Option<Vec<u8>>,
+    },
+    /// The token of another member or group has created them. They are wrapped under this generation.
+    Delegated(Vec<(Generation, EnvelopeContent)>),
+    /// Deleted objects that are restored.
+    Kept(Vec<(ContentKey, EnvelopeContent)>),
+    Batch(Vec<PartSource>),
+}
+
+/// A checked part of a batch.
+pub(crate) struct PartSource {
+    pub source: ObjectSource,
+    /// The template of an imported private key's public key, whose value only the token knows.
+    pub public: Option<Attributes>,
+}
+
+impl ObjectSource {
+    /// The key type that tokens must support, if it is known in advance.
+    pub(crate) fn key_algorithm(&self) -> Option<KeyAlgorithm> {
+        match self {
+            Self::Key { plan, .. } | Self::Value { plan, .. } => Some(plan.algorithm),
+            Self::Pair { plan, .. } => Some(plan.algorithm),
+            Self::Record { .. }
+            | Self::Delegated(_)
+            | Self::Kept(_)
+            | Self::Batch(_)
+            | Self::Unwrapped { .. }
+            | Self::Derived { .. }
+            | Self::Encapsulated { .. }
+            | Self::DerivedData { .. } => None,
+        }
+    }
+
+    pub(crate) fn has_large_rsa(&self) -> bool {
+        match self {
+            Self::Batch(parts) => parts.iter().any(|part| part.source.has_large_rsa()),
+            _ => self.key_algorithm().is_some_and(KeyAlgorithm::is_large_rsa),
+        }
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        match self {
+            Self::Pair { .. } => 2,
+            Self::Delegated(contents) => contents.len() as u64,
+            Self::Kept(kept) => kept.len() as u64,
+            Self::Batch(parts) => {
+                parts.iter().map(|part| part.source.count() + u64::from(part.public.is_some())).sum()
+            }
+            _ => 1,
+        }
+    }
+
+    /// True for the sources of restores, copies and adoptions.
+    pub(crate) fn existed_before(&self) -> bool {
+        matches!(self, Self::Record { .. } | Self::Delegated(_) | Self::Kept(_))
+    }
+
+    /// False for objects without a wrapped key, such as certificates, and for those of another member's token.
+    pub(crate) fn needs_token(&self) -> bool {
+        match self {
+            Self::Record { content, .. } => content.wrapped.is_some(),
+            Self::Kept(_) | Self::Delegated(_) => false,
+            Self::Batch(parts) => parts.iter().any(|part| part.source.needs_token()),
+            _ => true,
+        }
+    }
+
+    /// See [`key_lock::remove_default_derive`].
+    pub(crate) fn remove_default_derive(&mut self, by: &CreateMethod) {
+        let is_requested =
+            templates_of(by).iter().any(|template| template.get(&A::DERIVE) == Some(&V::Bool(true)));
+        key_lock::remove_default_derive(match self {
+            _ if is_requested => return,
+            Self::Key { plan, .. } | Self::Value { plan, .. } => &mut plan.attributes,
+            Self::Pair { plan, .. } => &mut plan.private,
+            Self::Unwrapped { plan, .. } | Self::Derived { plan, .. } | Self::Encapsulated { plan, .. }
+                if !plan.names_derive =>
+            {
+                &mut plan.attributes
+            }
+            _ => return,
+        });
+    }
+
+    /// True if one of them is private.
+    pub(crate) fn is_private(&self) -> bool {
+        let private = |attributes: &Attributes| attributes.get(&A::PRIVATE) == Some(&V::Bool(true));
+        match self {
+            Self::Key { plan, .. } | Self::Value { plan, .. } => private(&plan.attributes),
+            Self::Pair { plan, .. } => private(&plan.public) || private(&plan.private),
+            Self::Record { content, .. } => private(&content.record.attributes),
+            Self::Delegated(contents) => {
+                contents.iter().any(|(_, content)| private(&content.record.attributes))
+            }
+            Self::Kept(kept) => kept.iter().any(|(_, content)| private(&content.record.attributes)),
+            Self::Batch(parts) => parts.iter().any(|part| part.source.is_private()),
+            Self::DerivedData { record, .. } => private(&record.attributes),
+            Self::Unwrapped { plan, .. } | Self::Derived { plan, .. } | Self::Encapsulated { plan, .. } => {
+                private(&plan.attributes)
+            }
+        }
+    }
+}
+
+/// Adds the attributes of a token object with this id.
+pub(crate) fn set_token_attributes(record: &mut AttributeRecord, id: ObjectId) {
+    set_storage_attributes(record, true, format!("{:016x}", id.0));
+}
+
+/// Adds the attributes that depend on where the object is stored.
+pub(crate) fn set_storage_attributes(record: &mut AttributeRecord, token: bool, unique: String) {
+    record.attributes.insert(A::TOKEN, V::Bool(token));
+    record.attributes.insert(A::UNIQUE_ID, V::Bytes(unique.into_bytes()));
+}
+
+pub(crate) fn templates_of(by: &CreateMethod) -> Vec<&Attributes> {
+    match by {
+        CreateMethod::GeneratePair { public, private, .. } => vec![public, private],
+        CreateMethod::Generate { template, .. }
+        | CreateMethod::Create { template }
+        | CreateMethod::Copy { template, .. }
+        | CreateMethod::Unwrap { template, .. }
+        | CreateMethod::Derive { template, .. }
+        | CreateMethod::Encapsulate { template, .. }
+        | CreateMethod::Decapsulate { template, .. } => vec![template],
+        CreateMethod::Batch(_) => Vec::new(),
+    }
+}
+
+/// How the objects of a request come into being, whichever member's token makes them.
+pub(crate) fn origin_of(by: &CreateMethod) -> Origin<'static> {
+    match by {
+        CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. } => Origin::Generated,
+        CreateMethod::Batch(batch) if batch.parts.iter().all(|part| part.mechanism().is_some()) => {
+            Origin::Generated
+        }
+        CreateMethod::Copy { of: KeyRef::Object(original), .. } => Origin::CopyOf(*original),
+        _ => Origin::Elsewhere,
+    }
 }

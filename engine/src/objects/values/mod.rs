@@ -35,10 +35,8 @@
 //! deferred unless `audit_full` is `stop`, because a disk sync would take longer than the read.
 
 mod feed; // keeps the index and the history up to date
-mod history; // the recent changes (pure)
 mod index; // the objects by name (pure)
-mod reads; // get and list
-mod watch; // the changes after a revision
+mod reads; // get, list and watch
 mod writes; // put and delete
 
 use super::creation::Creation;

@@ -3,7 +3,7 @@
 use super::Values;
 use super::index::Holder;
 use crate::context::{internal, quoted_label, rejection_failure, unexpected};
-use crate::objects::creation::source::set_token_attributes;
+use crate::objects::creation::plan::set_token_attributes;
 use crate::virtual_slot::template::{self, ImportedObject};
 use futures::FutureExt;
 use keyraft_core::domain::{

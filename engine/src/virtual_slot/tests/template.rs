@@ -1,5 +1,5 @@
 use super::*;
-use crate::virtual_slot::value::tests::code;
+use crate::virtual_slot::mechanisms::tests::code;
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_ATTRIBUTE_READ_ONLY, CKR_ATTRIBUTE_TYPE_INVALID, CKR_ATTRIBUTE_VALUE_INVALID,
     CKR_KEY_SIZE_RANGE, CKR_MECHANISM_INVALID, CKR_TEMPLATE_INCOMPLETE, CKR_TEMPLATE_INCONSISTENT,

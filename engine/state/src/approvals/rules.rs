@@ -243,6 +243,7 @@ impl State {
 
 // Which entries need approval. The match has no wildcard, so a new command does not compile until it is listed.
 
+#[deny(clippy::wildcard_enum_match_arm)]
 impl State {
     /// Refuses a command that needs an approval which it does not have.
     ///

@@ -319,9 +319,6 @@ impl State {
     }
 }
 
-#[cfg(test)]
-pub(crate) mod tests;
-
 // The table of deleted objects that are kept, with its bounds and its timer.
 //
 // An object leaves early only for the client that has both created and deleted it, and only when that client deletes
@@ -536,3 +533,6 @@ impl<'de> Deserialize<'de> for KeptTable {
         Ok(table)
     }
 }
+
+#[cfg(test)]
+pub(crate) mod tests;
