@@ -32,7 +32,8 @@ stage_common_files() {
     mkdir -p "$stage"/{doc/examples,debian}
     cp -r --no-preserve=mode packaging LICENSE "$stage"
     cp -r --no-preserve=mode --parents {README,CHANGELOG,CONTRIBUTING,SECURITY}.md docs tests/statements/*.md \
-        tests/shim/profiles/README.md tests/tests/clients/conformance/failures.toml "$stage/doc"
+        benches/README.md tests/shim/profiles/README.md tests/tests/clients/conformance/failures.toml \
+        tests/tests/tidy/trusted_core.md "$stage/doc"
     cp --no-preserve=mode packaging/debian/copyright "$stage/debian"
     gzip -9n <packaging/debian/changelog >"$stage/debian/changelog.Debian.gz"
     gzip -9n <CHANGELOG.md >"$stage/doc/changelog.gz"

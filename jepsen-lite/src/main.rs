@@ -456,7 +456,7 @@ mod tests {
     fn documented_commands_are_valid() {
         let pages = [
             include_str!("../../docs/internals/fault-testing.md"),
-            include_str!("../../docs/internals/benchmarks.md"),
+            include_str!("../../benches/README.md"),
         ];
         let lines = pages.iter().flat_map(|page| page.split(['`', '\n']));
         let commands: Vec<&str> = lines.filter(|line| line.starts_with("jepsen-lite ")).collect();

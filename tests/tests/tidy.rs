@@ -8,8 +8,6 @@ mod builds; // release builds
 mod code; // source code
 #[path = "tidy/command_line.rs"]
 mod command_line; // names, help and durations of the commands
-#[path = "tidy/command_reference.rs"]
-mod command_reference; // the reference of commands
 #[path = "tidy/configuration.rs"]
 mod configuration; // the reference of keys and options
 #[path = "tidy/docs.rs"]

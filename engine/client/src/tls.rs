@@ -1,6 +1,6 @@
 //! What members and applications share of TLS: version 1.3 only, aws-lc-rs, and no session resumption (every
 //! connection authenticates again). The handshake proves only that the peer has the key in its certificate. Before
-//! anything is sent or accepted, that key must be checked against a list: see docs/security/certificates.md.
+//! anything is sent or accepted, that key must be checked against a list: see docs/security/threat-model.md.
 
 use arc_swap::ArcSwapOption;
 use keyraft_core::domain::Fingerprint;

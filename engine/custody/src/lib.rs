@@ -16,7 +16,7 @@
 //!
 //! Callers pass fresh random nonces, and have authenticated the RSA keys that they encrypt to. A running member has all
 //! envelope keys, so nothing here protects against one. A key that is not sensitive, or is replicated by value, has
-//! only the outer layer, and the engine sees it when it opens the envelope. See docs/security/auditors-guide.md.
+//! only the outer layer, and the engine sees it when it opens the envelope. See tests/tests/tidy/trusted_core.md.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

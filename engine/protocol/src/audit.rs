@@ -118,7 +118,7 @@ pub struct AuditFileName {
 }
 
 /// The parameters of a request as named fields, for audit records and for people. The text is `name value, name value`.
-/// Names and values are documented in docs/reference/audit-records.md, and rules in other systems depend on them.
+/// Names and values are documented in docs/security/audit-log.md, and rules in other systems depend on them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditDetails(pub Vec<(&'static str, String)>);
 

@@ -28,7 +28,7 @@
 //!
 //! The library is not hostile, and the caller has checked who may use a key. The token's PIN opens everything: its
 //! holder can unwrap a key as extractable, unless the SMK is locked and the token enforces that. See
-//! docs/security/auditors-guide.md.
+//! tests/tests/tidy/trusted_core.md.
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]

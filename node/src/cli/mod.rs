@@ -1,7 +1,7 @@
 //! Reads the command line.
 //!
 //! The types of the commands' arguments are its only description. clap derives the parser from them, and their comments
-//! become the help, the man pages, the completions and docs/reference/commands.md. Tests parse every command of the manual
+//! become the help, the man pages and the completions. Tests parse every command of the manual
 //! and every example of the help with the same parser, so none of these can name a flag that does not exist.
 //!
 //! Scripts depend on the command line. So each command and flag has one name, and a listing of each release proves that

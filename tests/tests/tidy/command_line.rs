@@ -3,6 +3,7 @@
 use super::source::{inline_code, text};
 use clap::{Command, Parser};
 use keyraft_node::cli::Cli;
+use keyraft_node::exit::Exit;
 
 /// Actions that only one noun has. A synonym of a documented verb does not belong here.
 const OWN_VERBS: &str = "accept activate adopt authority check config copy csr decapsulate decrypt encapsulate encrypt \
@@ -38,6 +39,29 @@ fn every_help_has_a_valid_example_and_lists_each_subcommand_once() {
             Cli::try_parse_from(line.split_whitespace()).unwrap_or_else(|error| panic!("{line}: {error}"));
         }
     }
+}
+
+/// The help and the man pages are the only reference of the commands.
+#[test]
+fn every_command_and_argument_is_described() {
+    for (path, command) in all_commands() {
+        assert!(command.get_long_about().or(command.get_about()).is_some(), "{path}");
+        for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
+            assert!(
+                argument.get_long_help().or(argument.get_help()).is_some(),
+                "{path}: {}",
+                argument.get_id()
+            );
+        }
+    }
+}
+
+#[test]
+fn page_lists_the_exit_codes() {
+    let rows =
+        Vec::from_iter(Exit::ALL.iter().map(|exit| format!("| {} | {} |", exit.code(), exit.meaning())));
+    let table = format!("| ---: | --- |\n{}\n\n", rows.join("\n"));
+    assert!(text("docs/reference/command-line.md").contains(&table), "the page lacks this table:\n{table}");
 }
 
 #[test]

@@ -90,11 +90,8 @@ fn unknown_settings(page: &str, known: &BTreeSet<String>) -> Vec<String> {
     };
     let is_wrong = |code: &String| {
         let words: Vec<&str> = code.split_whitespace().filter(|word| *word != "--").collect();
-        let is_wrong_command = |words: &[&str]| {
-            words[..2] == ["option", "set"]
-                && words[2] != "[OPTIONS]"
-                && accepts(words[2], words[3]) != Some(true)
-        };
+        let is_wrong_command =
+            |words: &[&str]| words[..2] == ["option", "set"] && accepts(words[2], words[3]) != Some(true);
         words.first().is_some_and(|word| is_unknown_key(word))
             || words.windows(4).any(is_wrong_command)
             || matches!(words[..], [name, "=", value] | [name, value] if accepts(name, value) == Some(false))
@@ -119,16 +116,15 @@ fn pages_name_existing_keys_and_options() {
     }
 }
 
-/// Without its section, a key looks like a JSON field or a function, so any name in the code counts. Recipes and
-/// decisions also name the settings of other programs.
+/// Without its section, a key looks like a JSON field or a function, so any name in the code counts. Recipes
+/// also name the settings of other programs.
 #[test]
 fn manual_names_only_words_of_the_code() {
     let sources = production(&["engine/", "storage/", "node/", "pkcs11/", "jepsen-lite/"]);
     let words: BTreeSet<&str> =
         sources.iter().flat_map(|(_, code)| code.split(|c: char| !c.is_alphanumeric() && c != '_')).collect();
     let mut unknown = Vec::new();
-    let is_manual =
-        |path: &String| !["tests/", "/recipes/", "/decisions/"].iter().any(|dir| path.contains(dir));
+    let is_manual = |path: &String| !["tests/", "/recipes/"].iter().any(|dir| path.contains(dir));
     for path in files(&[".md"]).into_iter().filter(is_manual) {
         for code in inline_code(&text(&path)) {
             // The registry of the metrics adds this prefix and suffix.

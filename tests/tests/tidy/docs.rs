@@ -81,25 +81,13 @@ fn dependencies() -> impl Iterator<Item = String> {
     listed.into_iter().map(|(name, _)| name).filter(|name| !name.starts_with("keyraft-"))
 }
 
-/// Every dependency is explained in docs/internals/decisions, and every decision is in the index.
 #[test]
 fn every_dependency_is_explained() {
-    let decisions: Vec<String> =
-        documents().into_iter().filter(|p| p.starts_with("docs/internals/decisions/")).collect();
-    let prose: String = decisions.iter().map(|path| text(path)).collect();
-    let mut problems: Vec<String> = dependencies()
-        .filter(|name| {
-            !prose.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_').any(|word| word == name)
-        })
-        .map(|name| format!("{name} has no reason in docs/internals/decisions"))
-        .collect();
-    let index = text("docs/internals/decisions/0000-index.md");
-    let unlisted = decisions
-        .iter()
-        .filter_map(|path| path.rsplit('/').next())
-        .filter(|name| *name != "0000-index.md" && !index.contains(&format!("({name})")));
-    problems.extend(unlisted.map(|name| format!("{name} is not in the index")));
-    assert_none(&problems, "undocumented decisions:");
+    let page = text("docs/internals/architecture.md");
+    let (_, prose) = page.split_once("\n## Dependencies\n").expect("has this section");
+    let words = Vec::from_iter(prose.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_'));
+    let unexplained = Vec::from_iter(dependencies().filter(|name| !words.contains(&name.as_str())));
+    assert_none(&unexplained, "docs/internals/architecture.md has no reason for these dependencies:");
 }
 
 /// Every dependency is used by a crate.

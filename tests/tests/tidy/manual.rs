@@ -65,8 +65,12 @@ fn links_of_the_product_and_of_all_releases_exist() {
     if let Some(path) = recording("manual-links.txt") {
         std::fs::write(path, &links).expect("is written");
     }
+    // A released program cannot learn of a move, so the manual says where its links lead.
+    let moved = text("docs/reference/compatibility.md");
     for path in recorded("manual-links.txt") {
-        links += &std::fs::read_to_string(path).expect("is there");
+        let released = std::fs::read_to_string(path).expect("is there");
+        let unmoved = released.lines().filter(|link| !moved.contains(&format!("\n| `{link}` | [")));
+        links.extend(unmoved.flat_map(|link| [link, "\n"]));
     }
     let is_missing = |link: &&str| {
         let (page, heading) = link.split_once('#').unwrap_or((link, ""));
@@ -74,13 +78,12 @@ fn links_of_the_product_and_of_all_releases_exist() {
         !heading.is_empty() && !anchors(&page).iter().any(|known| known == heading)
     };
     let missing = Vec::from_iter(links.lines().filter(is_missing).map(String::from));
-    assert_none(&missing, "keep these pages and headings, at least with a link to their new place:");
+    assert_none(&missing, "correct these links, or list released ones in docs/reference/compatibility.md:");
 }
 
 #[test]
 fn index_leads_to_every_page() {
-    let indexes =
-        ["docs/README.md", "docs/how-to/recipes/README.md", "docs/internals/decisions/0000-index.md"];
+    let indexes = ["docs/README.md", "docs/how-to/recipes/README.md"];
     let is_listed = |path: &String| {
         indexes.iter().any(|index| {
             let (dir, _) = index.rsplit_once('/').expect("is in a directory");
@@ -95,8 +98,8 @@ fn index_leads_to_every_page() {
 /// A new user has one release, and must not have to read about others.
 #[test]
 fn feature_levels_and_older_releases_are_on_one_page() {
-    // Events and commands that exist for upgrades have to say so.
-    let exempt = ["internals/", "reference/compatibility.md", "reference/events.md", "reference/commands.md"];
+    // Events that exist for upgrades have to say so.
+    let exempt = ["internals/", "reference/compatibility.md", "reference/events.md"];
     let mut phrases = Vec::from_iter((1..=9).map(|level| format!(" level {level}")));
     phrases.extend(["older release", "earlier release", " 0.1.0", " 0.2.0", "b75852a"].map(String::from));
     let mut problems = Vec::new();

@@ -1,10 +1,11 @@
-//! Keeps the auditors' list of files true. The tables of the guide are the only list.
+//! Keeps the auditors' list of files true. People write the tables of the guide, and its last section is generated.
 
 use super::builds::table;
-use super::source::{assert_none, production, root, text};
+use super::source::{assert_generated, assert_none, production, root, text};
 use std::collections::BTreeSet;
 
-const GUIDE: &str = "docs/security/auditors-guide.md";
+const GUIDE: &str = "tests/tests/tidy/trusted_core.md";
+const GENERATED: &str = "## Uses of cryptography and unsafe code\n";
 const CRYPTOGRAPHY: &str = "cryptography";
 const UNSAFE: &str = "unsafe";
 
@@ -12,19 +13,11 @@ const UNSAFE: &str = "unsafe";
 const CRYPTOGRAPHIC_CRATES: &str = "aes-gcm argon2 aws-lc-rs blahaj cbc hkdf hmac kryoptic-lib md-5 openssl \
     openssl-sys pkcs12 pkcs5 rc2 rcgen rustls sha1 sha2 sha3 ssh-key subtle tokio-rustls";
 
-/// A row of the guide: files or folders, and what they may use.
-struct Row {
-    paths: Vec<String>,
-    may_use: String,
-}
-
-fn rows() -> Vec<Row> {
-    let row = |line: &str| {
-        let cells: Vec<&str> = line.split('|').collect();
-        let paths = cells[1].split('`').skip(1).step_by(2).map(String::from).collect();
-        Row { paths, may_use: cells[3].into() }
-    };
-    text(GUIDE).lines().filter(|line| line.starts_with("| `")).map(row).collect()
+/// The files and folders in the tables of the guide.
+fn listed(guide: &str) -> Vec<&str> {
+    let cells =
+        guide.lines().filter(|line| line.starts_with("| `")).filter_map(|line| line.split('|').nth(1));
+    cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect()
 }
 
 fn covers(listed: &str, path: &str) -> bool {
@@ -60,46 +53,51 @@ fn restricted_uses(code: &str, crates: &[String]) -> BTreeSet<&'static str> {
     [has_cryptography.then_some(CRYPTOGRAPHY), has_unsafe.then_some(UNSAFE)].into_iter().flatten().collect()
 }
 
-#[test]
-fn cryptography_and_unsafe_are_only_in_the_files_that_are_listed_for_them() {
-    let (rows, mut problems, mut needed) = (rows(), Vec::new(), BTreeSet::new());
-    for (path, code) in shipped() {
-        for used in restricted_uses(&code, &crates_within_reach(&path)) {
-            let permits = |row: &Row| {
-                row.may_use.contains(used) && row.paths.iter().any(|listed| covers(listed, &path))
-            };
-            match rows.iter().position(permits) {
-                Some(row) => _ = needed.insert((row, used)),
-                None => problems.push(format!("{path} uses {used}")),
-            }
-        }
-    }
-    for (number, row) in rows.iter().enumerate() {
-        let permitted = [CRYPTOGRAPHY, UNSAFE].into_iter().filter(|what| row.may_use.contains(*what));
-        let needless = permitted.filter(|what| !needed.contains(&(number, *what)));
-        problems.extend(needless.map(|what| format!("{:?} need no {what}", row.paths)));
-    }
-    assert_none(&problems, &format!("move this code to a listed file, or correct {GUIDE}:"));
+/// The stated size stays while it is about right, so that not every commit changes the guide.
+fn size_to_state(generated: &str, lines: usize) -> usize {
+    let stated =
+        generated.split("have about ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<usize>().ok());
+    stated.filter(|stated| lines.abs_diff(*stated) <= 1000).unwrap_or(lines.next_multiple_of(100))
 }
 
 #[test]
-fn list_names_existing_files_and_states_its_size() {
-    let listed: Vec<String> = rows().into_iter().flat_map(|row| row.paths).collect();
-    let is_missing = |path: &&String| {
-        let found = root().join(path.as_str());
-        !if path.ends_with('/') { found.is_dir() } else { found.is_file() }
-    };
-    assert_none(&Vec::from_iter(listed.iter().filter(is_missing).cloned()), "these do not exist:");
-    for whole in ["engine/custody/src/", "engine/key-file/src/", "engine/policy/src/"] {
-        assert!(listed.iter().any(|path| path == whole), "{GUIDE} does not list {whole}");
-    }
-    let files = shipped().into_iter().filter(|(path, _)| listed.iter().any(|listed| covers(listed, path)));
-    let lines: usize = files.map(|(_, code)| code.lines().filter(|line| !line.is_empty()).count()).sum();
+fn cryptography_and_unsafe_are_only_in_the_files_that_are_listed_for_them() {
     let guide = text(GUIDE);
-    let stated = guide.split("The listed files have about ").nth(1).and_then(|rest| rest.split(' ').next());
-    let stated: usize =
-        stated.and_then(|number| number.replace(',', "").parse().ok()).expect("states a size");
-    assert!(lines.abs_diff(stated) <= 1000, "the files in {GUIDE} have {lines} lines");
+    let (written, generated) = guide.split_once(GENERATED).expect("has this section");
+    let listed = listed(written);
+    let exists = |path: &str| {
+        if path.ends_with('/') { root().join(path).is_dir() } else { root().join(path).is_file() }
+    };
+    let missing = Vec::from_iter(listed.iter().copied().filter(|path| !exists(path)).map(String::from));
+    assert_none(&missing, &format!("{GUIDE} lists files that do not exist:"));
+    for whole in ["engine/custody/src/", "engine/key-file/src/", "engine/policy/src/"] {
+        assert!(listed.contains(&whole), "{GUIDE} does not list {whole}");
+    }
+
+    let (mut lines, mut users, mut unlisted) = (0, Vec::new(), Vec::new());
+    for (path, code) in shipped() {
+        let uses = Vec::from_iter(restricted_uses(&code, &crates_within_reach(&path))).join(", ");
+        let is_listed = listed.iter().any(|listed| covers(listed, &path));
+        if is_listed {
+            lines += code.lines().filter(|line| !line.is_empty()).count();
+        }
+        if !uses.is_empty() {
+            let list = if is_listed { &mut users } else { &mut unlisted };
+            list.push(format!("- `{path}`: {uses}"));
+        }
+    }
+    assert_none(
+        &unlisted,
+        &format!("move this code to a listed file, or add its file to a table of {GUIDE}:"),
+    );
+    let page = format!(
+        "{written}{GENERATED}\n\
+         The listed files have about {} lines of code, without blank lines, comments and unit tests.\n\
+         Only these use a cryptographic crate or `unsafe`:\n\n{}\n",
+        size_to_state(generated, lines),
+        users.join("\n"),
+    );
+    assert_generated(GUIDE, &page);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Values: small secrets by name. Each is a private data object of the client's partition, whose label is the name.
-//! docs/reference/values.md has the rules.
+//! docs/how-to/values.md has the rules.
 
 use super::{ObjectClient, SendRequest};
 use keyraft_core::domain::{Revision, ValueOutcome};

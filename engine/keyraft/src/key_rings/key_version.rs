@@ -1,4 +1,4 @@
-//! The name of a key of a ring, as ciphertexts and labels contain it. Pure. docs/reference/ciphertexts.md has both
+//! The name of a key of a ring, as ciphertexts and labels contain it. Pure. docs/reference/formats.md has both
 //! formats.
 
 use crate::Error;

@@ -26,7 +26,7 @@ const ASSOCIATED_DATA_MAX_BYTES: usize = limits::PARAMETER_MAX_BYTES - HEADER_BY
 ///
 /// Each version is an ordinary key of the partition, with a label such as `key-ring/orders/v3-5f0c9a1e7b2d4c68`. So it
 /// is in backups, and can be protected and restored. Do not change its label or its CKA_ID.
-/// `docs/reference/ciphertexts.md` has the format of the ciphertexts.
+/// `docs/reference/formats.md` has the format of the ciphertexts.
 ///
 /// ```
 /// # doc_group::run(async |group| {

@@ -39,7 +39,7 @@ use zeroize::Zeroizing;
 impl Key {
     /// Encrypts data with AES-GCM, or with RSA-OAEP and SHA-1. AES encrypts up to 128 MiB, with a random nonce in front
     /// of the result, so one key may encrypt at most 2³² messages. RSA encrypts a short value such as another key.
-    /// The formats are in `docs/reference/ciphertexts.md`.
+    /// The formats are in `docs/reference/formats.md`.
     ///
     /// [`Key::encrypt_with`] also takes associated data. Use a [`KeyRing`] for a key that rotates.
     pub async fn encrypt(&self, call: &Call, #[secret] data: &[u8]) -> Result<Vec<u8>, Error> {

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::Barrier;
 use std::time::Duration;
 
-/// The example of docs/reference/ciphertexts.md, which was made with Python's `cryptography`.
+/// The example of docs/reference/formats.md, which was made with Python's `cryptography`.
 const RECORDED: &str = "4b524301 00000003 5f0c9a1e7b2d4c68 a0a1a2a3a4a5a6a7a8a9aaab d4381d5d35a767cc 3a24bf4868a0de0b8543ab0fc80eda03";
 
 /// A handle that shares nothing with the others, like that of another program.

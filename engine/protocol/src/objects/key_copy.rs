@@ -1,4 +1,4 @@
-//! `key copy`: an operator of two groups carries these messages between them (docs/how-to/copy-key.md).
+//! `key copy`: an operator of two groups carries these messages between them (docs/how-to/keys.md).
 
 use crate::declaration::{primary_read, requests, write};
 use crate::{Change, Guarded, RequestInfo};

@@ -1,5 +1,5 @@
 //! Computes the fingerprints of keys. They are never stored, so keys of every age have one. Operators keep them in
-//! their records, so the formulas in docs/reference/fingerprints.md must never change.
+//! their records, so the formulas in docs/reference/formats.md must never change.
 //!
 //! A secret's fingerprint is a hash of what it makes of a fixed message, never that result itself, which would be a
 //! valid MAC. Short secrets have none, and those that a person may have chosen are marked, because a fingerprint

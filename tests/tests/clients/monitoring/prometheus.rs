@@ -26,13 +26,13 @@ fn every_alert_is_tested_and_documented() {
     let output = Command::new("promtool").args(["test", "rules"]).arg(path(RULE_TESTS)).output();
     let output = output.expect("promtool runs: 'make deps-rest' installs it");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
-    let (rules, tests, page) = (read(RULES), read(RULE_TESTS), read("docs/reference/metrics.md"));
+    let (rules, tests, page) = (read(RULES), read(RULE_TESTS), read("docs/reference/status.md"));
     let names: Vec<&str> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
     assert_eq!(names.len(), page.matches("\n| Keyraft").count());
     for name in names {
         assert!(tests.contains(&format!("alertname: {name}, exp_alerts: []")), "{name} is never silent");
         assert!(tests.contains(&format!("alertname: {name}\n        exp_alerts:\n")), "{name} never fires");
-        assert!(page.contains(&format!("| {name} |")), "{name} is not in docs/reference/metrics.md");
+        assert!(page.contains(&format!("| {name} |")), "{name} is not in docs/reference/status.md");
     }
 }
 

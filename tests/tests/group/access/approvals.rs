@@ -245,7 +245,7 @@ async fn rule_needs_a_recovery_key_and_enough_approvers() {
 async fn how_to_runs_as_it_is_written() {
     let group = Group::form_recoverable(&[Embedded]).await;
     run_all(&group, "", "partition create ca\nkey create ec:p256 --label root --partition ca", Done).await;
-    let page: Vec<_> = include_str!("../../../../docs/how-to/approvals.md").split("```").collect();
+    let page: Vec<_> = include_str!("../../../../docs/reference/approvals.md").split("```").collect();
     for pair in page.chunks_exact(2) {
         let exit = if pair[0].contains("exits with 16") { NeedsApproval } else { Done };
         for line in pair[1].trim_start_matches("sh").trim().lines().map(str::trim) {

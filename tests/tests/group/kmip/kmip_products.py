@@ -1,4 +1,4 @@
-"""The requests of the products in docs/reference/kmip-products.md, rebuilt from their sources or from published traces.
+"""The requests of the products in docs/how-to/kmip.md, rebuilt from their sources or from published traces.
 
 Each product is a client of its own. It stores its keys at one member, and fetches them at another, as after a restart.
 Arguments: the products, by default all.

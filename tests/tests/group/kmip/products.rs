@@ -1,4 +1,4 @@
-//! The products of docs/reference/kmip-products.md.
+//! The products of docs/how-to/kmip.md.
 
 use super::script::KmipGroup;
 use keyraft_tests::TokenKind::Embedded;

@@ -315,7 +315,7 @@ pub enum NoFingerprint {
     Token(String),
 }
 
-// How keys name the key ring that they are versions of. docs/reference/ciphertexts.md has the format.
+// How keys name the key ring that they are versions of. docs/reference/formats.md has the format.
 
 /// The CKA_ID of a ring's keys is this and its name, and their labels begin with that.
 pub const RING_ID_PREFIX: &str = "key-ring/";
