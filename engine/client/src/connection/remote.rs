@@ -92,7 +92,8 @@ fn check_member(trust: &Trust, certificates: &[CertificateDer<'_>]) -> io::Resul
          last call, replace authority.pem with the output of 'keyraft client authority', and restart the \
          application. Operators run 'keyraft operator refresh' while a member that they know is left. After a restore, \
          use the folder that 'keyraft setup --restore' wrote, or get one on a member with 'keyraft client add NAME \
-         --replace' or 'keyraft operator add NAME --replace'",
+         --replace' or 'keyraft operator add NAME --replace'. If the backup predates a recovery, also delete \
+         the application's cache, which is ~/.cache/keyraft by default",
     ))
 }
 

@@ -100,11 +100,6 @@ pub fn approved_part(info: MechanismInfo) -> Option<MechanismInfo> {
     (functions != 0).then_some(MechanismInfo { flags: info.flags & !FUNCTIONS | functions, ..info })
 }
 
-/// True if a mechanism is approved for every function that groups support with it.
-pub fn is_fully_approved(number: u64) -> bool {
-    SupportedMechanism::find(number).is_some_and(|row| row.functions & !approved_functions(number) == 0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
