@@ -1,19 +1,22 @@
-//! The options of all commands, and the member or the data directory that they name.
+//! The options of all commands, the member or the data directory that they name, and the question that `--yes` skips.
+
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use keyraft_core::bounded_read;
+use keyraft_core::domain::{HostPort, KeyAlgorithm, Name, PartitionId};
+use keyraft_core::limits::{self, TYPED_LINE_MAX_BYTES};
+use zeroize::Zeroizing;
 
 use super::values;
-use crate::cli::confirmation::should_ask;
 use crate::config::Config;
 use crate::engine::errors::migrate_error;
 use crate::exit::{CommandError, Exit, Result};
-use crate::member_client::MemberClient;
 use crate::member_client::operator::connect_as_operator;
-use crate::member_client::socket::SocketClient;
+use crate::member_client::{MemberClient, SocketClient};
 use crate::process;
-use clap::Args;
-use keyraft_core::domain::{HostPort, KeyAlgorithm, Name, PartitionId};
-use keyraft_core::limits;
-use std::path::PathBuf;
-use std::time::Duration;
 
 /// The configuration file of a member that was installed from a package.
 pub const DEFAULT_CONFIG: &str = "/etc/keyraft/keyraft.toml";
@@ -152,4 +155,26 @@ fn host_and_port(text: &str) -> Result<String, &'static str> {
         Some(_) => Ok(text.into()),
         None => Err("this is not an address: use one like 10.1.0.2:7400, as shown by 'keyraft member list'"),
     }
+}
+
+// Asks on a terminal before a change that cannot be undone.
+
+/// A question that nobody sees would make a script hang.
+pub(crate) fn should_ask(yes: bool, json: bool) -> bool {
+    !yes && !json && io::stdout().is_terminal() && io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
+/// The next line of standard input, with its line break. It is empty at the end of the input.
+pub(crate) fn typed_line() -> io::Result<Zeroizing<String>> {
+    bounded_read::line(io::stdin().lock(), TYPED_LINE_MAX_BYTES)
+}
+
+/// An error unless the user agrees to the plan.
+pub(crate) fn confirm(plan: &str) -> Result<()> {
+    eprint!("{plan}\nContinue? [y/N] ");
+    let answer = typed_line().unwrap_or_default();
+    if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
+        return Ok(());
+    }
+    Err(CommandError::refused("this was not confirmed. Nothing was changed", "answer y, or use --yes"))
 }

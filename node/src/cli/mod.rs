@@ -18,12 +18,10 @@
 //!
 //! A usage error repeats what was typed. It is escaped like all other output, and is JSON if `--json` asks for that.
 
-pub(crate) mod confirmation; // asks before what cannot be undone
 pub(crate) mod global; // the options of all commands
 pub(crate) mod help; // tasks and examples in the help
-pub(crate) mod names; // names in place of ids
 pub(crate) mod stream_path; // what `-` means in place of a path
-pub(crate) mod values; // parsers of values
+pub(crate) mod values; // parsers of values, and names in place of ids
 
 use crate::command::Command;
 use crate::command::key::{Key, KeyCommand};

@@ -1,7 +1,6 @@
 //! What a command consists of, and the list that registers it.
 
-use crate::cli::confirmation::confirm;
-use crate::cli::global::Global;
+use crate::cli::global::{Global, confirm};
 use crate::cli::help::{Help, Task};
 use crate::config::{Config, LogSection};
 use crate::exit::{CommandError, Exit, Result};

@@ -31,7 +31,6 @@ pub(crate) mod approval;
 pub mod backup;
 pub mod ceremony;
 pub(crate) mod client;
-mod domain;
 pub(crate) mod host_config;
 pub(crate) mod key;
 pub(crate) mod key_ring;
@@ -40,10 +39,8 @@ mod member;
 pub(crate) mod operator;
 pub(crate) mod option;
 pub(crate) mod partition;
-mod pin;
 mod recovery_key;
 mod smk;
-mod step_down;
 mod value;
 
 /// The commands that examine a group.
@@ -95,11 +92,11 @@ commands! {
         #[command(subcommand)] KeyRing(key_ring::KeyRingCommand),
         Value(value::ValueCommand),
         #[command(subcommand)] Smk(smk::SmkCommand),
-        Lock(ceremony::lock::Lock),
+        Lock(ceremony::Lock),
         #[command(subcommand)] Ceremony(ceremony::CeremonyCommand),
         #[command(subcommand)] RecoveryKey(recovery_key::RecoveryKeyCommand),
         #[command(subcommand)] KmipCa(kmip_ca::KmipCaCommand),
-        #[command(subcommand)] Pin(pin::PinCommand),
+        #[command(subcommand)] Pin(partition::PinCommand),
         #[command(subcommand)] Partition(partition::PartitionCommand),
         #[command(subcommand)] Client(client::ClientCommand),
         #[command(subcommand)] HostConfig(host_config::HostConfigCommand),
@@ -110,7 +107,7 @@ commands! {
         #[command(subcommand)] Settings(crate::declared::push::SettingsCommand),
         #[command(subcommand)] Member(member::Member),
         #[command(subcommand)] Address(address::AddressCommand),
-        #[command(subcommand)] Domain(domain::DomainCommand),
+        #[command(subcommand)] Domain(smk::DomainCommand),
         #[command(subcommand, name = "option")] GroupOption(option::Options),
         Synchronize(diagnose::synchronize::Synchronize),
         Coverage(diagnose::coverage::Coverage),
@@ -118,7 +115,7 @@ commands! {
         Dashboard(crate::status::dashboard::Dashboard),
         #[command(subcommand)] Audit(diagnose::audit::AuditCommand),
         Drill(diagnose::drill::Drill),
-        StepDown(step_down::StepDown),
+        StepDown(member::StepDown),
         Recover(repair::recover::Recover),
         ForceRestore(repair::recover::ForceRestore),
         #[command(subcommand)] Backup(backup::BackupCommand),

@@ -1,15 +1,21 @@
 //! `operator`: certificates for operators on other machines.
 
-mod enroll; // with the join secret
-mod own_key; // `operator add --csr`
-
-use super::credentials::NewCredentials;
-use super::prelude::*;
-use crate::files::text_file::{Access, replace_file};
-use keyraft_client::operator_folder::{KEY, MEMBERS, format_members};
+use keyraft::operations::client_folder::certificate_files;
+use keyraft::operations::files::{NewFile, prepare_folder};
+use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY, MEMBERS, format_member, format_members};
 use keyraft_core::domain::{
     Certification, Fingerprint, ManagementChange, OperatorRole, OperatorScope, listed,
 };
+use keyraft_engine::formation::ask;
+use keyraft_engine::transport::{Pinned, pki};
+use keyraft_protocol::{PeerAnswer, PeerRequest};
+
+use super::credentials::NewCredentials;
+use super::prelude::*;
+use crate::command::client::files::{read_certificate, read_signed_request};
+use crate::files::text_file::{Access, replace_file};
+use crate::secret::SecretSource;
+use crate::setup::address::of_peers;
 
 /// Manage the certificates of operators on other machines
 #[derive(Debug, Subcommand)]
@@ -18,7 +24,7 @@ pub enum OperatorCommand {
     Add(OperatorAdd),
     /// Create an operator's folder with the join secret of a group that forms itself. An earlier folder of this
     /// operator stops working
-    Enroll(enroll::Enroll),
+    Enroll(Enroll),
     /// Update the members' addresses in the folder of --operator. Run this after the address of a member has changed
     Refresh,
     /// Change the partitions that an operator is limited to
@@ -198,7 +204,7 @@ async fn certify(
     };
     let folder = out.display().to_string();
     let (key, next) = if let Some(csr) = csr {
-        let key = own_key::write_folder(csr, out, members, send).await?;
+        let key = write_folder(csr, out, members, send).await?;
         let next = format!(
             "The SHA-256 of its key is {key}. The files in {folder} are not secret: copy them into the folder with the \
              operator's {KEY}"
@@ -274,5 +280,95 @@ fields! {
         backup_only: bool = *role == OperatorRole::BackupOnly,
         partitions: Option<std::collections::BTreeSet<Name>> = role.partitions().cloned(),
         suspended: bool = is_suspended,
+    }
+}
+
+// `operator add --csr`: the public files for an operator that has created its own key.
+
+/// Gets the request in `csr` certified, writes all files of a folder but the key, and returns that key's fingerprint.
+async fn write_folder(
+    csr: &Path,
+    out: &Path,
+    members: String,
+    certify: impl AsyncFnOnce(Vec<u8>) -> Result<typed::Certified, ApiError>,
+) -> Result<Fingerprint> {
+    let request = read_signed_request(csr)?;
+    let key = pki::request_fingerprint(&request).map_err(|why| {
+        let help = "create the request with 'openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256'";
+        CommandError::usage(format!("--csr {}: {why}", csr.display()), help)
+    })?;
+    // The command can be repeated, but does not replace the files that belong to another key.
+    let present = read_certificate(&out.join(CERTIFICATE), None).ok();
+    let is_own = present.is_some_and(|certificate| pki::fingerprint(&certificate) == Ok(key));
+    prepare_folder(out, if is_own { &[] } else { &[CERTIFICATE, AUTHORITY, MEMBERS] })?;
+    let [certificate, authority] = certificate_files(&certify(request).await?, &[]);
+    [certificate, authority, NewFile::public(MEMBERS, members)]
+        .iter()
+        .try_for_each(|file| file.write(out))?;
+    Ok(key)
+}
+
+// `operator enroll`: an operator's folder for a job that has only the join secret.
+
+/// An operator, and the way to its group.
+#[derive(Debug, Args)]
+pub struct Enroll {
+    /// Name of the operator. The members must list it in formation.operators
+    pub name: Name,
+    /// Directory for the new files
+    #[arg(long, value_name = "FOLDER")]
+    pub out: PathBuf,
+    /// Let the operator only create backups
+    #[arg(long)]
+    pub backup_only: bool,
+    /// Addresses of one or more members, separated by commas
+    #[arg(long, env = "KEYRAFT_PEERS", value_name = "HOST[:PORT]", value_delimiter = ',', required = true)]
+    pub peers: Vec<String>,
+    /// File with the group's join secret
+    #[arg(long, env = "KEYRAFT_JOIN_SECRET_FILE", value_name = "FILE")]
+    pub join_secret_file: PathBuf,
+}
+
+impl Enroll {
+    /// Asks the members in turn, until one has a quorum or the time is over.
+    async fn write_folder(&self, limit: Duration) -> Result<()> {
+        let (_, secret) = SecretSource::File(self.join_secret_file.clone()).read_join_secret()?;
+        let new = NewCredentials::begin(&self.out, &format!("operator-{}", self.name), MEMBERS)?;
+        let request = PeerRequest::Enroll(
+            self.name.clone(),
+            new.signing_request()?,
+            self.backup_only.then_some(OperatorRole::BackupOnly),
+        );
+        let (peers, end) = (of_peers(&self.peers, None), tokio::time::Instant::now() + limit);
+        let mut failures = BTreeMap::new();
+        // During a rolling restart, only some members may have the new secret or the new list of operators.
+        let mut is_refused = peers.is_empty();
+        for peer in peers.iter().cycle() {
+            let Ok(answer) = tokio::time::timeout_at(end, ask(&Pinned, &secret, peer, &request)).await else {
+                break;
+            };
+            let failure = match answer {
+                Ok(PeerAnswer::Enrolled(certificate, topology)) => {
+                    let lines =
+                        topology.members.iter().map(|member| format_member(&member.address, member.tls));
+                    let members: String = lines.collect();
+                    return new.finish(Ok((certificate, topology)), &members, &[]);
+                }
+                Ok(PeerAnswer::Refused(why)) => ApiError::new(FailureKind::Forbidden, why),
+                Ok(PeerAnswer::Later(why)) => ApiError::new(FailureKind::Busy, why),
+                Ok(PeerAnswer::NeedsApproval(id)) => return Err(new.fail(ApiError::needs_approval(id))),
+                Ok(_) => ApiError::new(FailureKind::Busy, "it has no group yet"),
+                Err(failure) => failure,
+            };
+            failures.insert(peer, failure);
+            is_refused = failures.values().all(|failure| failure.kind == FailureKind::Forbidden);
+            tokio::time::sleep(limits::RECONNECT_MAX).await;
+        }
+        let reasons = peers.iter().map(|peer| {
+            format!("{peer}: {}", failures.get(peer).map_or("no answer in time", |failure| &failure.message))
+        });
+        let what = format!("no member has enrolled the operator: {}", reasons.collect::<Vec<_>>().join("; "));
+        Err(new
+            .fail(ApiError::new(if is_refused { FailureKind::Refused } else { FailureKind::Deadline }, what)))
     }
 }

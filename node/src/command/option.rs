@@ -1,7 +1,7 @@
 //! `option`.
 
 use super::prelude::*;
-use crate::output::option_warning::option_warning;
+use crate::output::options::option_warning;
 use crate::output::{list_options, option_json};
 use keyraft_core::domain::{
     DirectChanges, GroupOption, OPTIONS, OptionInfo, PartialKeys, ServiceMode, WeakKeys,

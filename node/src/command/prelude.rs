@@ -2,12 +2,11 @@
 
 pub(crate) use super::action::{Action, Scope, needs_no_member, runtime};
 pub(crate) use super::report::{print, with_findings, with_problem};
-pub(crate) use crate::cli::confirmation::confirm;
-pub(crate) use crate::cli::global::Global;
+pub(crate) use crate::cli::global::{Global, confirm};
 pub(crate) use crate::cli::help::Task;
-pub(crate) use crate::cli::names::MemberName;
 pub(crate) use crate::cli::stream_path::StreamPath;
 pub(crate) use crate::cli::values;
+pub(crate) use crate::cli::values::MemberName;
 pub(crate) use crate::config::Config;
 pub(crate) use crate::encoding::hex;
 pub(crate) use crate::exit::{CommandError, Exit, Result};

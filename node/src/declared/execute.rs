@@ -4,7 +4,7 @@ use super::file::{Fault, KeyPath};
 use super::plan::{HolderCheck, Request, Step};
 use crate::command::client::enrollment::{CertificateOptions, Folder, certificates_pem};
 use crate::command::credentials::pending_key;
-use crate::command::diagnose::audit::uses::set_recording;
+use crate::command::diagnose::audit::set_recording;
 use crate::command::key::creation::generate;
 use crate::command::prelude::*;
 use crate::encoding::{authority_pem_with, to_pem};

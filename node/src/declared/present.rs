@@ -1,7 +1,7 @@
 //! Reads what a group has.
 
 use super::file::{Declared, PartitionTable};
-use crate::command::diagnose::audit::uses::recorded_uses;
+use crate::command::diagnose::audit::recorded_uses;
 use crate::command::key::creation::traits::parse_id;
 use crate::command::key::show::fetch_fingerprints;
 use crate::command::prelude::*;

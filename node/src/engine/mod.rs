@@ -6,7 +6,7 @@ mod new_member; // creates a member
 pub mod seal_pin; // `token seal-pin`
 
 use errors::{data_dir_error, start_error, storage_error};
-use keyraft_core::bounded_read;
+use keyraft_core::{bounded_read, group_size, limits, text};
 use new_member::check_address_free;
 pub use new_member::{NewMember, already_created, clear_attempt, confirm_join, existing_member, must_rejoin};
 
@@ -18,9 +18,6 @@ use keyraft::operations::ensure::{self, SetupError};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{GroupId, MemberId};
 use keyraft_core::events::Event;
-use keyraft_core::group_size;
-use keyraft_core::limits;
-use keyraft_core::text;
 use keyraft_engine::member::{Engine, RecoveryPlan, SetupAttempt, StartError, data_dir, setup_attempt};
 use keyraft_engine::raft::ConsensusError;
 use keyraft_engine::{member, virtual_slot};
@@ -31,7 +28,7 @@ use keyraft_token::{Pin, TokenError};
 use std::path::Path;
 use zeroize::Zeroizing;
 
-pub use crate::member_client::socket::SocketClient;
+pub use crate::member_client::SocketClient;
 pub use keyraft::operations::ensure::{Ensured, Origin};
 pub use keyraft_custody::admission::Invitation;
 pub use keyraft_engine::member::{

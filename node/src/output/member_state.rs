@@ -1,10 +1,12 @@
-//! The roles and the recovery of members.
+//! The roles and the recovery of members, and the generations of their SMK.
+
+use keyraft::operations::status::{ListedMember, SmkFields, role, sync_state};
+use keyraft_core::domain::{AutoRecovery, KeyAlgorithm, Replication};
+use keyraft_core::names::quoted;
+use keyraft_protocol::{GenerationStatus, GroupStatus, SmkStatus};
 
 use super::{CommandOutput, printable, table};
-use keyraft::operations::status::{ListedMember, role, sync_state};
-use keyraft_core::domain::{AutoRecovery, KeyAlgorithm};
-use keyraft_core::names::quoted;
-use keyraft_protocol::GroupStatus;
+use crate::time_format::format_utc;
 
 /// The recovery mode in one line.
 pub fn recovery_text(recovery: &AutoRecovery) -> String {
@@ -65,10 +67,53 @@ fn key_type_names(kinds: &[KeyAlgorithm]) -> String {
     names.join(" ")
 }
 
+// `smk show`, and the line about the SMK in `status`.
+
+/// `smk show`.
+pub fn smk(status: &SmkStatus) -> CommandOutput {
+    let rows = status.generations.iter().map(|row| {
+        vec![row.generation.to_string(), row.objects.to_string(), holders(row).join(" "), state(status, row)]
+    });
+    let text =
+        format!("{}\n\n{}", smk_summary(status), table(&["GENERATION", "OBJECTS", "MEMBERS", "STATE"], rows));
+
+    let json = SmkFields::new(status);
+    CommandOutput::new(text, json)
+}
+
+/// The current generation, and the dates of the last and the next rotation.
+pub(crate) fn smk_summary(status: &SmkStatus) -> String {
+    let progress = if status.is_rotating() { " (rotation in progress)" } else { "" };
+    let last = status.last.map_or("never".into(), |(at, reason)| format!("{} ({reason})", format_utc(at)));
+    let next = status.next.map_or("not scheduled".into(), format_utc);
+    let name = match status.replication {
+        Replication::Smk => "SMK",
+        Replication::Cloning => "cloning without an SMK, generation",
+    };
+    format!("{name} {}{progress}, last rotation {last}, next {next}", status.current)
+}
+
+fn holders(row: &GenerationStatus) -> Vec<String> {
+    row.members.iter().map(ToString::to_string).collect()
+}
+
+fn state(status: &SmkStatus, row: &GenerationStatus) -> String {
+    match row.generation == status.current {
+        true if status.exposed => "known to a removed member: changes wait for the next one".into(),
+        true => "current".into(),
+        false if row.objects > 0 => "its objects are being rewrapped".into(),
+        false if row.members.is_empty() => "being retired".into(),
+        false => {
+            format!("waits for {} to import {}, or to be removed", holders(row).join(", "), status.current)
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::*;
     use keyraft_core::domain::MlDsa;
+
+    use super::*;
 
     #[test]
     fn recovery_mode_is_described_in_words() {

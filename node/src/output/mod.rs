@@ -1,14 +1,10 @@
 //! A result as text and as JSON, and the parts of results that several commands show. Pure.
 
 pub(crate) mod approval; // approval rules and requests
-mod dependencies; // what depends on some of the members, and vacant places
 mod key_lists; // objects
 mod lock; // ceremonies and locked groups
-mod member_state; // roles and recovery of members
-pub mod option_warning; // warnings about combinations of options
-mod options; // the options of the group
-mod smk; // the generations of the SMK
-mod table; // the layout of tables
+mod member_state; // roles and recovery of members, and the SMK
+pub mod options; // the options of the group, and warnings about them
 
 pub(crate) use key_lists::{FingerprintFields, KeyFields};
 pub use key_lists::{
@@ -21,13 +17,14 @@ pub use keyraft::operations::status::{
 pub(crate) use keyraft_core::escape::line as printable;
 pub use lock::{CEREMONY_IS_NEXT, LockView, ceremony_request, receiver_name};
 pub(crate) use lock::{ReceiverFields, ceremony_line, lock_text};
-pub use member_state::members;
+pub(crate) use member_state::smk_summary;
+pub use member_state::{members, smk};
 pub use options::list_options;
 pub(crate) use options::{option_json, option_text};
-pub use smk::smk;
-pub(crate) use smk::smk_summary;
-pub(crate) use table::{name_value_table, table};
 
+use comfy_table::{ColumnConstraint, ContentArrangement, Table, presets};
+use keyraft::operations::status::Vacancy;
+use keyraft_core::domain::{Place, Places};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -93,6 +90,72 @@ pub(crate) fn names<T: ToString>(all: impl IntoIterator<Item = T>) -> Vec<String
 fields! {
     struct Done { done: bool }
     pub(crate) struct Warnings { warnings: Vec<String> }
+}
+
+// Tables. Their layout does not depend on the terminal, and nothing is cut off.
+
+/// The width at which the values of a [`name_value_table`] continue on the next line.
+const LINE_WIDTH: u16 = 80;
+/// The spaces between two columns.
+const GAP: u16 = 2;
+
+/// A table with a header. Columns without values are left out. Each row is one line, however long, so that names and ids
+/// stay in one piece and can be searched and copied.
+pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let rows =
+        Vec::from_iter(rows.into_iter().map(|row| Vec::from_iter(row.iter().map(|cell| printable(cell)))));
+    let has_values =
+        |index: usize| rows.iter().any(|row| row.get(index).is_some_and(|cell| !cell.is_empty()));
+    let mut table = Table::new();
+    table.load_preset(presets::NOTHING).add_row(header).add_rows(&rows);
+    for (index, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((0, GAP));
+        if !rows.is_empty() && !has_values(index) {
+            column.set_constraint(ColumnConstraint::Hidden);
+        }
+    }
+    table.trim_fmt()
+}
+
+/// Rows of a short name and a value. Long values continue on the next lines.
+pub(crate) fn name_value_table(rows: impl IntoIterator<Item = [String; 2]>) -> String {
+    let mut table = Table::new();
+    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+    table.set_width(LINE_WIDTH).add_rows(rows);
+    let mut columns = table.column_iter_mut();
+    if let (Some(names), Some(values)) = (columns.next(), columns.next()) {
+        names.set_padding((0, GAP)).set_constraint(ColumnConstraint::ContentWidth);
+        values.set_padding((0, 0));
+    }
+    table.trim_fmt()
+}
+
+// Adds what depends on some of the members, and vacant places, to the results of other commands than `status`.
+
+impl CommandOutput {
+    /// Adds the notes about dependencies to the output of a command that has no others.
+    #[must_use]
+    pub fn with_dependencies(mut self, view: &DependencyView) -> Self {
+        let notes = view.notes();
+        self.text.extend(notes.iter().map(|note| format!("\nnote: {note}")));
+        self.with(Notes { notes }).with(view)
+    }
+
+    /// Adds the vacant places that concern this result, if there are any.
+    #[must_use]
+    pub fn with_vacancies(mut self, places: &Places, is_shown: impl Fn(&Place) -> bool) -> Self {
+        let vacancies = Vacancy::find(places, is_shown);
+        if !vacancies.is_empty() {
+            self.text.extend(vacancies.iter().map(|vacancy| format!("\n{}", vacancy.sentence)));
+            return self.with(Vacancies { vacant_places: vacancies });
+        }
+        self
+    }
+}
+
+fields! {
+    struct Notes { notes: Vec<String> }
+    struct Vacancies { vacant_places: Vec<Vacancy> }
 }
 
 #[cfg(test)]
@@ -182,5 +245,30 @@ pub(crate) mod tests {
              7       secret  aes:256  \"pay\\u001b[2Jments\"  0a1b\n\
              there are more objects: increase --limit, or select a --label"
         );
+    }
+
+    #[test]
+    fn each_row_is_one_aligned_line_without_the_empty_columns() {
+        let long = "x ".repeat(50) + "x";
+        let rows = [["1", &long, "", "a"], ["2", "鍵\n", "", "b"]].map(|row| row.map(String::from).into());
+        let expected = [
+            format!("OBJECT  {:101}  ID", "LABEL"),
+            format!("1       {long}  a"),
+            format!("2       鍵{:99}  b", printable("\n")),
+        ];
+        assert_eq!(table(&["OBJECT", "LABEL", "EMPTY", "ID"], rows), expected.join("\n"));
+        assert_eq!(table(&["OBJECT", "ID"], []), "OBJECT  ID");
+    }
+
+    #[test]
+    fn long_values_beside_names_fit_and_lose_nothing() {
+        // `~` and `鍵` occur only in values, and the second takes two columns.
+        for (unit, counted) in [("~", '~'), ("~~~~ ", '~'), ("鍵", '鍵')] {
+            for value in [1, 7, 40, 44, 64, 81, 512].map(|count| unit.repeat(count)) {
+                let text = name_value_table([["name".into(), value.clone()]]);
+                assert!(text.lines().all(|line| line.replace('鍵', "~~").len() <= 80), "{text}");
+                assert_eq!(text.matches(counted).count(), value.matches(counted).count(), "{text}");
+            }
+        }
     }
 }

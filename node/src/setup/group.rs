@@ -5,7 +5,7 @@ use super::files::{self, Installation};
 use super::plan::Mode;
 use super::processes::StartedMember;
 use super::{repetition, restore};
-use crate::command::client::add::add_client;
+use crate::command::client::enrollment::add_client;
 use crate::command::credentials::pending_key;
 use crate::command::prelude::*;
 use crate::engine::SocketClient;

@@ -9,7 +9,7 @@ use super::plan::{
     random_pin,
 };
 use super::{address, recovery_key, restore, settings};
-use crate::cli::confirmation::typed_line;
+use crate::cli::global::typed_line;
 use crate::command::install::init::InitLock;
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};

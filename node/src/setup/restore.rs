@@ -11,7 +11,7 @@ use super::files::{self, Installation};
 use super::plan::Group;
 use crate::command::approval::sign_with_recovery_key;
 use crate::command::backup::file::{describe_backup, verify_with};
-use crate::command::client::add::certify_client;
+use crate::command::client::enrollment::certify_client;
 use crate::command::install::init::InitLock;
 use crate::command::operator::replace_operator;
 use crate::command::prelude::*;

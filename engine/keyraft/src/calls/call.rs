@@ -20,8 +20,6 @@ use parking_lot::Mutex;
 use super::client::{Link, PartitionClient, Session, TIMEOUT_MAX};
 use crate::Error;
 
-// One call of the library or one command: its deadline, and the requests that it sends until then.
-
 /// Clones are the same call.
 #[doc(hidden)]
 #[derive(Clone)]

@@ -17,8 +17,6 @@ use super::worker_pool::WorkerPool;
 use crate::error::{Error, fill_random};
 use crate::values::long_polls::LongPolls;
 
-// What the calls of a `Group`, its clones and its keys share.
-
 /// A longer timeout, such as `Duration::MAX`, could not be added to the present time.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 

@@ -13,8 +13,6 @@ use crate::calls::{Call, Handle, PartitionClient};
 use crate::error::{Error, parse_name};
 use crate::group::Group;
 
-// Creates host configurations, and changes their settings and servers.
-
 /// # Host configurations
 #[interface]
 impl Group {

@@ -12,8 +12,6 @@ use crate::calls::{Call, begin};
 use crate::group::Admin;
 use crate::{Error, MemberStatus, Problem, Status, Verdict};
 
-// Watches the status of a group on a thread of its own, and queues the changes.
-
 /// The pause between two requests for the status.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 

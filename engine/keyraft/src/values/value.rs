@@ -8,8 +8,6 @@ use keyraft_client::domain;
 use keyraft_client::protocol::{self, SecretBytes};
 use zeroize::Zeroizing;
 
-// Values, listings and changes as results.
-
 /// A value that was read. Its content is wiped when it is dropped, and `Debug` shows only its size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {

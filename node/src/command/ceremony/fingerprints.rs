@@ -1,6 +1,6 @@
 //! The operator's confirmation of the public keys that receive a secret.
 
-use crate::cli::confirmation::typed_line;
+use crate::cli::global::typed_line;
 use crate::exit::{CommandError, Result};
 use crate::output::receiver_name;
 use keyraft_core::domain::{Fingerprint, Receiver};

@@ -8,25 +8,20 @@
 //! first, under a name that marks it as pending, and gets its own name when the folder is complete. The same command finds
 //! it there and asks for the same key again, which the group answers like the first time.
 
-pub(crate) mod add; // `client add`
-pub(crate) mod enrollment; // what `client add` and `client renew` send and write
+pub(crate) mod enrollment; // `client add` and `client renew`
 pub(crate) mod files; // the requests, certificates and keys of clients
-mod grants; // the roles of clients in partitions
-mod quota; // `client quota`
+mod grants; // the roles and the quotas of clients
 
 use super::prelude::*;
-use crate::cli::names;
 use crate::encoding::authority_pem_with;
 use crate::serve::client_folder::committed_topology;
-use add::{ClientAdd, add_or_replace};
-use enrollment::{CertificateOptions, Folder, certificates_pem};
-use grants::{list_all, set_role, show_one};
+use enrollment::{CertificateOptions, ClientAdd, Folder, add_or_replace, certificates_pem};
+use grants::{QuotaCommand, list_all, set_role, show_one};
 use keyraft_client::config::ClientFile;
 use keyraft_core::domain::{
     ApplicationName, ClientChange, ClientRole, KeyDefaults, LoginMethod, ManagementChange, Principal,
 };
 use keyraft_protocol::EnrollmentPurpose;
-use quota::QuotaCommand;
 
 /// Manage applications
 #[derive(Debug, Subcommand)]
@@ -58,7 +53,7 @@ pub enum ClientCommand {
     /// Give a client a role in a partition, or change that role. The client keeps its roles in other partitions
     Grant {
         /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
-        #[arg(value_parser = names::client)]
+        #[arg(value_parser = values::client)]
         client: Principal,
         /// Name of the partition
         #[arg(long, value_name = "NAME")]
@@ -70,7 +65,7 @@ pub enum ClientCommand {
     /// End a client's role in a partition, also for its open sessions
     Revoke {
         /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
-        #[arg(value_parser = names::client)]
+        #[arg(value_parser = values::client)]
         client: Principal,
         /// Name of the partition
         #[arg(long, value_name = "NAME")]
@@ -121,7 +116,7 @@ pub enum ClientCommand {
     /// Show a client's key, login method, host configuration, grants and quotas
     Show {
         /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
-        #[arg(value_parser = names::client)]
+        #[arg(value_parser = values::client)]
         client: Principal,
     },
     /// Let clients use a restored group with the credentials that they had before. First repeat the removals,
@@ -129,7 +124,7 @@ pub enum ClientCommand {
     #[command(group = clap::ArgGroup::new("clients").required(true))]
     Resume {
         /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
-        #[arg(value_parser = names::client, group = "clients")]
+        #[arg(value_parser = values::client, group = "clients")]
         client: Option<Principal>,
         /// Resume all clients
         #[arg(long, group = "clients")]

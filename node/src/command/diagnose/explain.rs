@@ -1,6 +1,5 @@
 //! `explain`: the latest operations of clients.
 
-use crate::cli::names;
 use crate::command::prelude::*;
 use keyraft_core::domain::pkcs11_names;
 use keyraft_protocol::Operation;
@@ -10,7 +9,7 @@ use keyraft_protocol::Operation;
 pub struct Explain {
     /// Only operations of this client: its name in 'keyraft client add', operator:NAME, or user:NAME or uid:N
     /// for a local user
-    #[arg(long, value_name = "NAME", value_parser = names::caller)]
+    #[arg(long, value_name = "NAME", value_parser = values::caller)]
     pub client: Option<String>,
     /// Maximum number of operations
     #[arg(long, value_name = "N", default_value_t = 20,

@@ -2,7 +2,7 @@
 
 use super::existence::check_labels_are_free;
 use super::lookup::{KeyLookup, KeyName, ids_of, parse_key_name};
-use crate::cli::confirmation::should_ask;
+use crate::cli::global::should_ask;
 use crate::command::prelude::*;
 use crate::output::{describe_object, describe_objects};
 use futures::future::join_all;

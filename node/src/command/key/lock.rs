@@ -1,7 +1,7 @@
 //! `key lock`. The change cannot be undone, so it is made only where it locks the key.
 
 use super::lookup::{KeyLookup, KeyRole, ids_of};
-use crate::cli::confirmation::should_ask;
+use crate::cli::global::should_ask;
 use crate::command::prelude::*;
 use crate::output::{describe_object, describe_objects};
 use keyraft_core::domain::{

@@ -4,7 +4,7 @@ use super::{Planned, Planner, Request, Subject, Verb};
 use crate::command::host_config::describe_config;
 use crate::command::option::{find_option, parse_option, shortens_audit_log};
 use crate::declared::file::{Fault, HostConfigTable, KeyPath};
-use crate::output::option_warning::option_warning;
+use crate::output::options::option_warning;
 use keyraft_core::domain::{Cluster, HostConfig, HostSettingsUpdate, ManagementChange, Name, Server};
 use keyraft_core::{duration, limits};
 

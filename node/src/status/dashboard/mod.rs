@@ -1,9 +1,7 @@
 //! `keyraft dashboard`: a read-only page about the group, on a loopback port. The command is a client of a member,
 //! like `status`, so the page can still say what has happened when that member is down.
 
-mod access; // the one-time link and the session (pure)
-mod explanation; // the page that explains an event (pure)
-pub mod sentence; // log lines as sentences (pure)
+pub mod sentence; // log lines as sentences, and their explanations (pure)
 mod server; // HTTP
 pub(super) mod snapshot; // asks the member
 pub(super) mod view; // what the page shows (pure)
@@ -12,8 +10,7 @@ use crate::command::prelude::*;
 use crate::member_client::MemberClient;
 use crate::process;
 use crate::serve::http;
-use access::Access;
-use server::Server;
+use server::{Access, Server};
 use snapshot::Snapshot;
 use std::net::Ipv4Addr;
 use std::sync::Arc;

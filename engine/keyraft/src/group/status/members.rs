@@ -11,8 +11,6 @@ use keyraft_client::protocol::{
 use keyraft_client::time_format::{format_duration, format_utc};
 use serde::Serialize;
 
-// Each member with its health, the problem that they show, and the quorum of all. Pure.
-
 fields! {
     /// What the group's state says about a member: a row of `member list`.
     pub struct ListedMember(status: &GroupStatus, m: &MemberStatus) {

@@ -2,21 +2,23 @@
 
 mod all_members; // fetches, verifies and merges the logs of all members
 mod find; // `audit find`
-mod siem; // CEF and syslog
 mod signed; // the hashes of a certificate or a signature (pure)
-pub(crate) mod uses; // `audit set` and `audit show`
 
-pub use siem::syslog_line;
 pub use signed::Signed;
 
+use std::io::IsTerminal;
+
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{PartitionChange, RecordedScope};
+use keyraft_engine::audit::{self, AuditFile, Outcome, Record, Verification};
+use keyraft_engine::member::data_dir;
+use keyraft_protocol::{AuditAnswer, AuditHead, AuditRequest, HeldAuditHeads, RecordedUses};
+
+use crate::command::key::lookup::{KeyLookup, KeyRole};
 use crate::command::member_lookup::find_member;
 use crate::command::prelude::*;
 use crate::command::report::write_out;
 use all_members::Sources;
-use keyraft_engine::audit::{self, AuditFile, Record, Verification};
-use keyraft_engine::member::data_dir;
-use keyraft_protocol::{AuditHead, HeldAuditHeads};
-use std::io::IsTerminal;
 
 /// How often `audit verify` begins again because the member has deleted its oldest file meanwhile.
 const AUDIT_VERIFY_RETRIES: usize = 3;
@@ -33,7 +35,7 @@ pub enum AuditCommand {
     /// 5 if it has not, and 9 if the logs cannot tell
     Find(find::AuditFind),
     /// Begin or end the recording of the uses of a key, or of all keys of a partition
-    Set(uses::AuditSet),
+    Set(AuditSet),
     /// Show whose uses are recorded in a partition
     Show {
         /// The partition
@@ -129,7 +131,7 @@ impl Action for AuditCommand {
             Self::Export(options) => export_all(client, global, options).await,
             Self::Find(options) => options.run(client, global).await,
             Self::Set(options) => options.run(client).await,
-            Self::Show { partition } => uses::show(client, partition).await,
+            Self::Show { partition } => show(client, partition).await,
         }
     }
 }
@@ -146,7 +148,7 @@ impl Printer {
     fn print(&mut self, record: &Record, line: &[u8]) -> Result<()> {
         match self.format {
             AuditFormat::Json => self.text.extend_from_slice(line),
-            AuditFormat::Cef => self.text.extend(siem::cef_line(record).bytes()),
+            AuditFormat::Cef => self.text.extend(cef_line(record).bytes()),
             AuditFormat::Syslog => self.text.extend(syslog_line(record).bytes()),
         }
         if self.text.len() as u64 >= limits::AUDIT_PAGE_BYTES { self.flush() } else { Ok(()) }
@@ -334,4 +336,163 @@ fields! {
         errors: Vec<String> = result.problems.clone(),
         notes: Vec<String> = result.notes.clone(),
     }
+}
+
+// Records in the formats of log collectors.
+
+/// The facility "log audit" of RFC 5424.
+const FACILITY: u8 = 13;
+
+/// A record in the Common Event Format, with a line break.
+fn cef_line(record: &Record) -> String {
+    let objects: Vec<String> = record.objects.iter().map(ToString::to_string).collect();
+    let standard = [
+        ("externalId", Some(record.seq.to_string())),
+        ("rt", Some(record.time_ms.to_string())),
+        ("deviceExternalId", Some(record.member.clone())),
+        ("suser", Some(record.who.clone())),
+        ("outcome", output::to_json(record.outcome).as_str().map(String::from)),
+        ("reason", record.error.clone()),
+        ("msg", record.detail.clone()),
+    ];
+    let custom = [
+        ("cn1", "request", record.request.map(|number| number.to_string())),
+        ("cs1", "objects", (!objects.is_empty()).then(|| objects.join(","))),
+        ("cs2", "label", record.label.clone()),
+        ("cs3", "mechanism", record.mechanism.clone()),
+        ("cs4", "executed_by", record.executed_by.clone()),
+        ("cs5", "prev", Some(record.prev.clone())),
+        ("cs6", "partition", record.partition.clone()),
+    ];
+    // CEF has no further custom strings. Collectors take keys with this prefix as additional data.
+    let additional = [
+        ("ad.group", record.group.clone()),
+        ("ad.login_uid", record.login_uid.map(|uid| uid.to_string())),
+        ("ad.sudo_user", record.sudo_user.clone()),
+        ("ad.fingerprint", record.fingerprint.clone()),
+        ("ad.data_sha256", record.data_sha256.clone()),
+        ("ad.signature_sha256", record.signature_sha256.clone()),
+    ];
+    let field = |key: &str, value: Option<String>| Some(format!("{key}={}", escape(&value?, '=')));
+    let standard = standard.map(|(key, value)| field(key, value));
+    let custom = custom.map(|(key, name, value)| Some(format!("{key}Label={name} {}", field(key, value)?)));
+    let additional = additional.map(|(key, value)| field(key, value));
+    let details =
+        record.details.iter().filter(|(name, _)| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'));
+    let details = details.map(|(name, value)| field(&format!("ad.details.{name}"), Some(value.clone())));
+    let fields: Vec<String> =
+        standard.into_iter().chain(custom).chain(additional).chain(details).flatten().collect();
+    let (version, action) = (env!("CARGO_PKG_VERSION"), escape(&record.action, '|'));
+    let severity = if is_warning(record) { 6 } else { 3 };
+    format!("CEF:0|keyraft|keyraft|{version}|{action}|{action}|{severity}|{}\n", fields.join(" "))
+}
+
+/// The same as a syslog message. The member's id is the host name.
+pub fn syslog_line(record: &Record) -> String {
+    let priority = FACILITY * 8 + if is_warning(record) { 4 } else { 6 };
+    let (time, host) = (format_utc(UnixMillis(record.time_ms)), printable(&record.member));
+    format!("<{priority}>1 {time} {host} keyraft - audit - {}", cef_line(record))
+}
+
+fn is_warning(record: &Record) -> bool {
+    !matches!(record.outcome, Outcome::Ok | Outcome::Requested)
+}
+
+/// A label must not be able to add a field or a line.
+fn escape(text: &str, separator: char) -> String {
+    printable(text).replace('\\', "\\\\").replace(separator, &format!("\\{separator}"))
+}
+
+// `audit set` and `audit show`: whose uses are recorded.
+
+/// Options of `audit set`.
+#[derive(Debug, Args)]
+pub struct AuditSet {
+    /// Whether uses are recorded
+    #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, required = true)]
+    pub uses: bool,
+    /// Object id or label of a key. Without it, the setting is that of the whole partition
+    #[arg(long, value_name = "KEY")]
+    pub key: Option<String>,
+    /// The partition
+    #[arg(long, value_name = "NAME", default_value = "default")]
+    pub partition: Name,
+}
+
+impl AuditSet {
+    async fn run(&self, client: Requests<'_>) -> Result<CommandOutput> {
+        set_recording(client, &self.partition, self.key.as_deref(), self.uses).await?;
+        show(client, &self.partition).await
+    }
+}
+
+/// Changes the setting of a key, or with None that of its partition.
+pub(crate) async fn set_recording(
+    client: Requests<'_>,
+    partition: &Name,
+    key: Option<&str>,
+    is_on: bool,
+) -> Result<()> {
+    let objects = client.in_partition(partition).await?.objects()?;
+    let scope = match key {
+        None => RecordedScope::Partition,
+        Some(key) => match KeyLookup::new(&objects).find(key, KeyRole::Private).await? {
+            row if row.class.is_resident() => RecordedScope::Keys(vec![row.object]),
+            row => {
+                return Err(CommandError::usage(
+                    format!("object {} is no secret or private key", row.object),
+                    "see 'keyraft key list'",
+                ));
+            }
+        },
+    };
+    Ok(objects.change_partition(partition, PartitionChange::RecordUses(scope, is_on)).await?)
+}
+
+/// The settings of the partition of these requests, with all its keys.
+pub(crate) async fn recorded_uses(client: Requests<'_>) -> Result<RecordedUses> {
+    let mut all = RecordedUses { next: Some(ObjectId(0)), ..RecordedUses::default() };
+    while let Some(first) = all.next {
+        let request = typed::audit(AuditRequest::RecordedUses(client.partition, first));
+        let AuditAnswer::RecordedUses(page) = client.request(request).await? else {
+            return Err(ApiError::unexpected_answer().into());
+        };
+        all = RecordedUses { keys: [all.keys, page.keys].concat(), ..page };
+    }
+    Ok(all)
+}
+
+async fn show(client: Requests<'_>, partition: &Name) -> Result<CommandOutput> {
+    let (client, group) =
+        (client.in_partition(partition).await?, client.request(typed::status_at_read_index()).await?);
+    let (recorded, objects) = (recorded_uses(client).await?, client.objects()?);
+    let mut text = match (group.options.audit_uses, recorded.partition, recorded.keys.is_empty()) {
+        (_, true, _) => format!("all uses in the partition {partition} are recorded"),
+        (true, ..) => {
+            format!("all uses in the partition {partition} are recorded, because of the option audit_uses")
+        }
+        (.., true) => format!("no uses in the partition {partition} are recorded"),
+        _ => format!("only the uses of some keys in the partition {partition} are recorded"),
+    };
+    let mut rows = Vec::new();
+    for key in recorded.keys.iter().take(limits::AUDIT_FINDINGS_MAX) {
+        rows.push(objects.read(*key).await?);
+    }
+    if !rows.is_empty() {
+        text += &format!("\nkeys that have the setting themselves:{}", output::describe_objects(&rows));
+    }
+    if rows.len() < recorded.keys.len() {
+        text += &format!("\n--json lists all {}", recorded.keys.len());
+    }
+    let fields = Recorded {
+        partition: partition.clone(),
+        by_group: group.options.audit_uses,
+        by_partition: recorded.partition,
+        keys: recorded.keys,
+    };
+    Ok(CommandOutput::new(text, fields))
+}
+
+fields! {
+    struct Recorded { partition: Name, by_group: bool, by_partition: bool, keys: Vec<ObjectId> }
 }
