@@ -333,6 +333,7 @@ pub type Objects<'a> = ObjectClient<Requests<'a>>;
 #[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct Requests<'a> {
+    /// The call, and so the way to the member that receives them.
     pub member: &'a Call,
     /// How long each one is repeated, unless the call's deadline is earlier.
     pub limit: Duration,

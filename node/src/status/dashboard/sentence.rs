@@ -1,5 +1,5 @@
-//! Turns a log line into a sentence for the page, and explains its event. It needs only the line's text, so it also works for members of other
-//! releases. Pure.
+//! Turns a log line into a sentence for the page, and explains its event. It needs only the line's text, so it
+//! also works for members of other releases. Pure.
 
 use std::net::SocketAddr;
 
