@@ -53,8 +53,7 @@ mod tests;
 pub use chain::files::{AuditFile, FileContent, directory, list_files};
 pub use chain::gaps::{Gap, GapKind, GapSearch};
 pub use chain::heads::HeadFile;
-pub use chain::log_files::LogFiles;
-pub use chain::reader::{Line, merge_by_time, read_log};
+pub use chain::reader::{Line, LogFiles, merge_by_time, read_log};
 pub use chain::record::{Class, Outcome, Record, sha256_hex, share};
 pub use chain::verify::{Verification, continues, verify};
 pub use chain::writer::Writer;
@@ -79,7 +78,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use task::enqueue::WriteStatus;
+use task::WriteStatus;
 use tokio::sync::Notify;
 
 /// What requests share with the task that writes the audit log.

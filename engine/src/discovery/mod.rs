@@ -19,15 +19,13 @@
 //! Invariants: a member executes the requests of one process of each other member. A process counts as a copy only if
 //! another process of its member has answered while it was running, and then it stays one.
 
-mod directory; // where members are called
 mod introductions; // introduces this process to the other members
 mod own_process; // what this process knows about itself (pure)
-mod peers; // names this process in its requests
+mod peers; // the addresses of members, and this process's name in calls
 mod processes; // accepts one process of each member, and refuses copies
 
-pub use directory::{MemberDirectory, SeedAddresses};
 pub use own_process::{OwnProcess, machine_address};
-pub use peers::ProcessPeers;
+pub use peers::{MemberDirectory, ProcessPeers, SeedAddresses};
 pub use processes::{Decision, Found, ProcessTable};
 
 use crate::context::Context;

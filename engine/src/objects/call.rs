@@ -1,10 +1,20 @@
-//! What follows from a call to the virtual slot alone: where it runs, how long it may take, and how it can end. Pure.
+//! What every call to the slot needs: its permit, its time limit and its errors.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use keyraft_core::domain::{Mechanism, PartitionId, SessionObjectId, UseKind, is_slow_signature};
-use keyraft_policy::{Caller, Permit};
+use keyraft_core::events::Event;
+use keyraft_policy::{Action, Caller, Facts, Permit, Refusal, authorize};
 use keyraft_protocol::{ApiError, ApiResult, SlotAnswer, SlotCall, SlotRequest, StreamAction, StreamStep};
+use keyraft_state::State;
 use keyraft_token::TokenTimeouts;
-use std::time::Duration;
+
+use crate::context::Context;
+use crate::logins::Logins;
+use crate::quotas::Quotas;
+
+// What follows from a call to the virtual slot alone: where it runs, how long it may take, and how it can end. Pure.
 
 pub(crate) type SlotResult = ApiResult<SlotAnswer>;
 
@@ -52,4 +62,55 @@ pub(crate) fn by_operator(partition: PartitionId, request: SlotRequest) -> SlotC
 
 pub(super) fn is_kmip(permit: &Permit<'_>) -> bool {
     matches!(permit.caller(), Caller::Kmip(_))
+}
+
+// Asks for the [`Permit`] that a call to a slot needs, with the facts that only a member knows.
+
+/// Issues the permits of the calls that this member executes.
+#[derive(derive_new::new)]
+pub(crate) struct Permits {
+    cx: Arc<Context>,
+    quotas: Arc<Quotas>,
+    logins: Arc<Logins>,
+}
+
+impl Permits {
+    pub(super) fn authorize<'a>(
+        &self,
+        state: &State,
+        caller: &'a Caller,
+        action: Action<'a>,
+        is_delegated: bool,
+    ) -> Result<Permit<'a>, Refusal> {
+        let facts = Facts {
+            member: self.cx.me,
+            now: (self.cx.clock.unix().0 / 1000).cast_signed(),
+            is_delegated,
+            verify_ticket: &|call, ticket| self.logins.verify_ticket(state, call, ticket),
+        };
+        authorize(state, caller, action, &facts)
+    }
+
+    /// The permit of a call that this member executes.
+    pub fn of_call<'a>(
+        &self,
+        caller: &'a Caller,
+        call: &'a SlotCall,
+        is_delegated: bool,
+    ) -> ApiResult<Permit<'a>> {
+        let result =
+            self.cx.state.read(|state| self.authorize(state, caller, Action::Call(call), is_delegated));
+        if let Err(Refusal::ChangeWithoutLogin(failure)) = &result {
+            self.quotas.warn_about_client(Event::ChangeWithoutLogin, &call.who, &failure.message);
+        }
+        Ok(result?)
+    }
+
+    /// The permit of a request that is declared only for operators.
+    pub fn of_operator(&self, partition: PartitionId) -> ApiResult<Permit<'static>> {
+        Ok(self
+            .cx
+            .state
+            .read(|state| self.authorize(state, &Caller::AnyOperator, Action::Manage(partition), false))?)
+    }
 }

@@ -46,7 +46,7 @@
 //! | [`Lookup`] | finds the object of a handle |
 //! | [`Permits`], [`SessionObjects`] | asks the policy; opens and seals session objects |
 
-mod call; // what follows from a request alone (pure)
+mod call; // the permit, the time limit and the errors of a call
 mod changes; // creates, changes and deletes the group's objects, at the primary
 mod creation; // checks templates, and has the token make new objects
 mod dispatch; // executes a call at this member
@@ -56,7 +56,6 @@ mod key_identity; // fingerprints, and whether a key exists
 mod lookup; // from a handle to its object
 mod names; // who may take a label or an id
 mod operations; // operations with keys
-mod permits; // asks for the permit of a call
 mod reads; // searches and reads objects
 mod session_objects; // objects that the module keeps
 mod streams; // operations that are too long for one call
@@ -79,6 +78,7 @@ use crate::reconciler::ObjectIndex;
 use crate::rotation::Rotation;
 use crate::router::Router;
 use crate::serving::Serving;
+use call::Permits;
 use creation::Creation;
 use creation::plan::Planner;
 use key_identity::Identities;
@@ -86,7 +86,6 @@ use keyraft_token::Token;
 use lookup::Lookup;
 use names::Names;
 use operations::Operations;
-use permits::Permits;
 use reads::Reads;
 use session_objects::SessionObjects;
 use std::sync::Arc;

@@ -5,8 +5,7 @@ pub(crate) mod files;
 pub(crate) mod gaps; // what the logs of a group lack (pure)
 pub(crate) mod heads; // the heads that this member holds for the others
 pub(crate) mod kept; // keeps the records of each share when a file is deleted
-pub(crate) mod log_files; // all files of a log, in a directory or copied
-pub(crate) mod reader; // reads and merges logs
+pub(crate) mod reader; // reads one log, and merges several
 pub(crate) mod record; // a record and its line (pure)
 pub(crate) mod verify; // checks a chain against heads
 pub(crate) mod writer; // appends to the files // names and reads the files

@@ -56,7 +56,6 @@
 //! restore or a migration, has one member and no log, so it is upgraded at once, by the same function.
 
 mod checkpoint; // the state in checkpoints, snapshots and backups
-mod clients; // the limits and the machines of clients at level 8
 mod level; // the group's feature level, and its upgrade
 mod log; // commands in the log
 mod rules; // what `apply` does only from some level on

@@ -1,6 +1,5 @@
 //! Tests several members in one process, whose stores and connections can be made to fail.
 
-mod basic; // a healthy group
 mod changes; // changes of the voters and of the leader
 mod fakes; // log, store and network in memory
 mod faults; // isolated members, lost leaders, restarts
@@ -8,7 +7,6 @@ mod format; // the encoding of messages
 mod group; // the group that the tests use
 #[cfg(feature = "test-hooks")]
 mod model_disk; // the simulated disk
-mod snapshot_store; // checkpoints and garbage collection
 mod snapshots; // members that need a snapshot
 
 use super::samples;

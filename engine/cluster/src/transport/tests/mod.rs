@@ -2,31 +2,28 @@
 //! the protocol.
 
 mod applications; // applications with a certificate
-mod captured_log; // the log lines of a test
 mod hostile; // wrong certificates and invalid data
 mod names;
 
-use super::connection::{Connection, PeerMonitor};
-use super::token_proof::{Side, TokenProofs};
-use super::*;
-use captured_log::CapturedLog;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
 use futures::FutureExt;
 use keyraft_core::domain::{ApplicationName, ClusterEpoch, Generation, GroupId, LogIndex, Release};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_custody::envelope::EnvelopeKey;
-use keyraft_protocol::frames::frame;
-use keyraft_protocol::frames::frame::{NO_REQUEST, RequestFrame, ResponseFrame};
+use keyraft_protocol::frames::frame::{self, NO_REQUEST, RequestFrame, ResponseFrame};
 use keyraft_protocol::{
     Answer, Channel, ClientRequest, Hello, JoinAnswer, JoinRequest, MemberAnswer, MemberRequest, RaftCall,
     SlotAnswer, SlotReply, SlotRequest,
 };
 use parking_lot::Mutex;
 use rustls::ClientConfig;
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -35,6 +32,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::sync::CancellationToken;
+
+use super::connection::{Connection, PeerMonitor};
+use super::token_proof::{Side, TokenProofs};
+use super::*;
 
 const GROUP: GroupId = GroupId([7; 8]);
 const SERVER: MemberId = MemberId(1);
@@ -493,4 +494,45 @@ async fn throughput() {
         println!("{in_flight} in flight, 256 bytes: {rate:.0} calls/s");
     }
     member.stop().await;
+}
+
+// The log lines of one test. Its runtime has one thread, so they are the lines of that thread.
+
+thread_local! {
+    static LINES: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// What this thread has logged since [`CapturedLog::start`].
+pub struct CapturedLog;
+
+impl CapturedLog {
+    /// The subscriber is global, because tracing caches for all threads whether a line has one.
+    pub fn start() -> Self {
+        static SUBSCRIBE: Once = Once::new();
+        SUBSCRIBE.call_once(|| {
+            let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(|| Self).finish();
+            tracing::subscriber::set_global_default(subscriber).expect("is the only subscriber");
+            tracing::callsite::rebuild_interest_cache();
+        });
+        LINES.take();
+        Self
+    }
+
+    /// Waits for a line with this event and text.
+    pub async fn wait_for(&self, event: Event, text: &str) {
+        let matches = |line: &str| line.contains(event.code()) && line.contains(text);
+        wait_until(|| LINES.with_borrow(|lines| String::from_utf8_lossy(lines).lines().any(matches))).await;
+    }
+}
+
+impl io::Write for CapturedLog {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // A thread that is ending has no buffer any more.
+        let _ = LINES.try_with(|lines| lines.borrow_mut().extend_from_slice(bytes));
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
