@@ -16,7 +16,7 @@
 //! A running member announces changes of its address, its token and its domains, so that the member list stays true.
 
 mod announcements; // keeps this member's entry in the member list up to date
-mod domain_store; // stores this member's cloning domains
+mod domain_store; // stores and changes this member's cloning domains
 mod joins; // combines the handshake with the log, the token and the CA
 pub(crate) mod machine_secrets; // the group's secrets on this machine
 

@@ -20,7 +20,7 @@
 //! - **Without a primary** ([`takeover`]): in the service mode `active-passive`, each member decides from the answers
 //!   of the others whether it serves, because that has to work without a quorum.
 
-pub mod election; // compares candidates
+pub mod election; // keeps the reports of candidates, and compares them
 pub mod leader_history; // prevents transfers to a member that has just lost the leadership
 pub mod takeover; // decides which passive member serves without a primary
 pub mod transfer_policy; // decides when the primary transfers the leadership

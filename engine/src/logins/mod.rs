@@ -52,7 +52,7 @@
 //!   the PIN anyway. After a change of the PIN, neither `K` nor the old PIN is of any use.
 
 mod isolated; // logins without a quorum
-mod pins; // changes PINs
+mod pins; // changes and maintains PINs
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -17,7 +17,7 @@
 //! Any other gets a reference in the member's own slot, because it cannot leave its token.
 
 mod key_adoption; // takes the keys of this member's token into the group
-mod synchronize; // compares the replicated state with all tokens
+mod synchronize; // compares the replicated state with all tokens, and resolves differences
 
 use std::sync::Arc;
 use std::time::Instant;

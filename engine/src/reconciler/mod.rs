@@ -33,7 +33,7 @@
 //!   because it must read each content before a later write lets the store delete it.
 
 mod compare; // updates the index of objects, and plans the steps
-mod import_progress; // the progress, for `status` and the primary
+mod import_progress; // the progress, for `status`, `synchronize` and the primary
 mod object_index; // an index of all objects
 mod plan; // compares the state with the token (pure)
 mod task; // the loop

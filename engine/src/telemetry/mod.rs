@@ -7,7 +7,7 @@
 //! gives to `status`.
 
 mod client_table; // the operations and errors of each client
-pub mod metrics; // the counters of operations
+pub mod metrics; // the counters, durations and rates of operations
 pub(crate) mod process_table; // a bounded table of processes
 mod status; // the metrics that state the status
 

@@ -101,7 +101,7 @@
 //!   After a crash this can even be the last entry that the member had applied, because a commit is recorded on disk only
 //!   with the next entry, or a moment later.
 
-mod applied_state; // the applied state
+mod applied_state; // the applied state, and what has changed in it
 mod conflicts; // what the comparison of histories has found
 mod disk_budget; // when space is freed, and when data is refused
 mod disk_keeper; // keeps the use of the disk within its bound
@@ -110,7 +110,7 @@ mod force_new_cluster; // a new cluster epoch after a lost majority
 mod history_check; // compares the histories of members
 mod leader_transfers; // announced leadership transfers
 mod leadership; // who leads
-mod membership; // voters and leadership
+mod membership; // voters, transfers and elections after a crash
 mod message; // Raft messages
 #[cfg(feature = "test-hooks")]
 pub mod model_disk; // a simulated disk

@@ -60,7 +60,7 @@ mod tcp_listeners; // listens at virtual addresses too
 mod tests;
 mod tls; // TLS configurations
 mod token_proof; // binds a connection to the member's token (pure)
-mod unix; // creates the Unix socket
+mod unix; // the Unix socket, and who may use it
 
 pub use connection_limits::{CallInProgress, ConnectionSlot, Origin, check_open_files};
 pub use join::{JoinClient, Pinned};

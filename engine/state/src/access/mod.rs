@@ -9,7 +9,7 @@
 
 pub(crate) mod authority; // rotation of the CA
 pub(crate) mod certification; // new TLS keys of clients and operators
-pub(crate) mod clients; // the settings and certificates of clients
+pub(crate) mod clients; // the keys, settings and certificates of clients
 pub(crate) mod kmip_authority; // the CA of the KMIP ports
 pub(crate) mod management; // host configurations and bindings
 pub(crate) mod operators; // operators and their roles

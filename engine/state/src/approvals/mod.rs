@@ -4,7 +4,7 @@
 //! cannot invent one, and neither can the primary. Approvals are kept as the fingerprints of keys, and are counted anew
 //! each time: one ends with its key, and a stricter rule also holds for requests that are open already.
 
-mod rules; // which rules an action has to satisfy
+mod rules; // which entries need approval, and by which rules
 #[cfg(test)]
 mod tests;
 

@@ -10,7 +10,7 @@
 //! version, the second is rejected.
 
 pub(crate) mod backups; // the last backup
-pub(crate) mod deleted; // restores, purges and expires deleted objects
+pub(crate) mod deleted; // keeps, purges and expires deleted objects
 pub(crate) mod erasure; // earlier versions of keys that members erase
 pub(crate) mod ids; // reserves the ids of objects
 pub(crate) mod quotas; // the quotas of clients
