@@ -221,7 +221,7 @@ async fn change_and_show(
     name: &Name,
     change: ManagementChange,
 ) -> Result<CommandOutput> {
-    client.objects()?.manage(change).await.map_err(|failure| {
+    client.manage(change).await.map_err(|failure| {
         if failure.may_have_happened() {
             let help = format!("the change may still happen: check 'keyraft host-config show {name}'");
             return CommandError { help, ..failure.into() };

@@ -45,7 +45,7 @@ pub(crate) async fn ask(client: Requests<'_>, request: OwnListRequest) -> Result
     let is_remote = client.member.is_remote();
     let limit =
         if is_remote { client.limit.min(limits::QUORUM_WAIT + limits::ATTEMPT) } else { client.limit };
-    match (Requests { limit, ..client }).request(typed::own_list(request)).await {
+    match client.within(limit).request(typed::own_list(request)).await {
         Ok(Some((member, list))) => Ok((Source::Member(member), Some(list))),
         Ok(None) => Ok((Source::Quorum, None)),
         Err(failure) if failure.kind == FailureKind::Unsupported => Ok((Source::Unknown, None)),

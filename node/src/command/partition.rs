@@ -118,7 +118,7 @@ impl Action for PartitionCommand {
                 }
                 create(client, name, options.settings(), pins).await
             }
-            Self::List => Ok(list_partitions(&client.request(typed::partitions()).await?)),
+            Self::List => Ok(list_partitions(&client.partition_rows().await?)),
             Self::Show { name } => show(client, name).await,
             Self::Set { name, unlocked_keys, options } => {
                 let settings =

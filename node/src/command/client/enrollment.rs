@@ -226,7 +226,7 @@ async fn read_contents(
 ) -> Result<FolderContents> {
     let partitions = match purpose {
         EnrollmentPurpose::Add(new) => {
-            let mut rows = client.request(typed::partitions()).await?;
+            let mut rows = client.partition_rows().await?;
             rows.retain(|row| Some(&row.name) == new.partition.as_ref());
             rows
         }

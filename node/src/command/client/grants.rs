@@ -26,7 +26,7 @@ pub(crate) async fn list_all(client: Requests<'_>) -> Result<CommandOutput> {
         }
         Listed::Own(_) => return Err(ApiError::unexpected_answer().into()),
     };
-    let partitions = client.request(typed::partitions()).await?;
+    let partitions = client.partition_rows().await?;
     Ok(source.describe(list_clients(&clients, &details, &partitions, &status.suspended_clients)))
 }
 
@@ -38,7 +38,7 @@ pub(crate) async fn show_one(client: Requests<'_>, who: &Principal) -> Result<Co
         return Err(CommandError::new(Exit::NotFound, what, "see 'keyraft client list'"));
     }
     let status = client.status().await?;
-    let partitions = client.request(typed::partitions()).await?;
+    let partitions = client.partition_rows().await?;
     let record = match row {
         Some(row) => client.client_record(&status, &row.name).await?,
         None => None,
@@ -53,9 +53,9 @@ pub(crate) async fn set_role(
     partition: &Name,
     role: Option<ClientRole>,
 ) -> Result<CommandOutput> {
-    let before = client.request(typed::partitions()).await?;
+    let before = client.partition_rows().await?;
     client.set_role(who, partition, role).await?;
-    Ok(changed_grants(who, partition, &before, &client.request(typed::partitions()).await?))
+    Ok(changed_grants(who, partition, &before, &client.partition_rows().await?))
 }
 
 /// What a client has after `client grant` or `client revoke` in the partition `changed`.

@@ -39,7 +39,7 @@ impl Action for Status {
         let report = client.status_report().await?;
         let mut view = show(&report);
         if self.keys {
-            for row in client.request(typed::partitions()).await? {
+            for row in client.partition_rows().await? {
                 let objects = client.in_partition(&row.name).await?.objects()?;
                 let mut keys = list_keys(&objects, None, LISTED_KEYS, false).await?;
                 if global.json {

@@ -65,7 +65,7 @@ impl Sources {
         mut visit: impl FnMut(MemberId, &Record, &[u8]) -> Result<()>,
     ) -> Result<Findings> {
         let mut found = Findings::default();
-        let brief = Requests { limit: client.limit.min(limits::AUDIT_FETCH_WAIT), ..client };
+        let brief = client.within(limits::AUDIT_FETCH_WAIT);
         let group = match brief.request(typed::status_at_read_index()).await {
             Ok(group) => group,
             Err(failure) if failure.kind == FailureKind::Forbidden => return Err(failure.into()),
