@@ -62,7 +62,8 @@ pub(crate) mod install {
     pub mod invite;
     pub mod join;
     pub mod manuals;
-    pub mod new_token;
+    pub mod new_member;
+    pub mod seal_pin;
     pub mod serve;
     pub mod token;
 }

@@ -13,6 +13,7 @@
 //! An error names the file, the line, the key, and what helps. It does not repeat a value that has the wrong type, which may
 //! be a secret in the wrong place.
 
+pub(crate) mod address; // the default addresses of a member
 mod file; // the file as it is written
 pub mod inputs; // reports all problems of the inputs at once
 mod member; // reads the secrets

@@ -8,7 +8,7 @@ use keyraft_protocol::FailureKind;
 use keyraft_storage::StorageError;
 use keyraft_token::TokenError;
 
-pub(super) fn storage_error(error: StorageError) -> CommandError {
+pub(crate) fn storage_error(error: StorageError) -> CommandError {
     // systemd does not restart the unit if that would not help.
     let exit = match &error {
         StorageError::InUse { .. } | StorageError::Damaged { .. } | StorageError::Version { .. } => {
@@ -20,7 +20,7 @@ pub(super) fn storage_error(error: StorageError) -> CommandError {
     CommandError::new(exit, error, "")
 }
 
-pub(super) fn data_dir_error(error: DataDirError) -> CommandError {
+pub(crate) fn data_dir_error(error: DataDirError) -> CommandError {
     let exit = match error {
         DataDirError::Empty(_)
         | DataDirError::Occupied(_)
@@ -33,7 +33,7 @@ pub(super) fn data_dir_error(error: DataDirError) -> CommandError {
     CommandError::new(exit, error, "")
 }
 
-pub(super) fn start_error(error: StartError) -> CommandError {
+pub(crate) fn start_error(error: StartError) -> CommandError {
     let exit = match error {
         StartError::Direct(_) | StartError::Domains(_) => Exit::Unexpected,
         StartError::DataDir(error) => return data_dir_error(error),

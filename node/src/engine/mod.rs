@@ -3,7 +3,6 @@
 
 pub(crate) mod errors; // the exit codes of errors
 mod new_member; // creates a member
-pub mod seal_pin; // `token seal-pin`
 
 use errors::{data_dir_error, start_error, storage_error};
 use keyraft_core::{bounded_read, group_size, limits, text};

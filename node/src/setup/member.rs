@@ -11,7 +11,7 @@ use super::signals;
 use crate::command::backup::restore::warn_of_unsupported;
 use crate::command::install::init::InitLock;
 use crate::command::install::join::bring_up;
-use crate::command::install::new_token::secrets_not_read;
+use crate::command::install::new_member::secrets_not_read;
 use crate::command::prelude::*;
 use crate::config::inputs::Inputs;
 use crate::engine::{self, InitGroup, Invitation, NewMember, Origin};

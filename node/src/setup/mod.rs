@@ -22,8 +22,7 @@
 //! The secrets of a group are normally kept apart from an invitation. `invite --with-secrets` joins them only so that a
 //! single pipe can set up a machine.
 
-pub(crate) mod address; // the default addresses of a member
-mod arguments; // the command line
+pub(crate) mod arguments; // the command line
 mod creation_request; // what lets peers create a group
 mod files; // the files of an installation, with their owners and modes
 mod group; // the steps that need a running member

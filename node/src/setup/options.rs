@@ -8,10 +8,10 @@ use super::plan::{
     DEFAULT_NAME, Group, INVITATION_VARIABLE, Mode, Plan, host_name, invitation_variable, random_hex,
     random_pin,
 };
-use super::{address, recovery_key, restore, settings};
+use super::{recovery_key, restore, settings};
 use crate::cli::global::typed_line;
 use crate::command::install::init::InitLock;
-use crate::config::Config;
+use crate::config::{Config, address};
 use crate::exit::{CommandError, Exit, Result};
 use crate::recovery_key::files::check_absent;
 use crate::secret::{SecretPurpose, SecretSource};

@@ -1,9 +1,8 @@
 //! The keys of the configuration and the copies of secrets that setup's options set, and how later options change them.
 
-use super::address;
 use super::arguments::Setup;
 use super::files::{self, DOMAIN_SECRET, Installation, JOIN_SECRET, TOKEN_PIN, USER_PIN};
-use crate::config::Config;
+use crate::config::{Config, address};
 use crate::exit::{CommandError, Result};
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft_core::bounded_read;

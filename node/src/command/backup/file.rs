@@ -1,6 +1,6 @@
 //! Opens the file of a backup, and describes it.
 
-use crate::command::install::new_token::CreateToken;
+use crate::command::install::new_member::CreateToken;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::engine::RecoveryKey;

@@ -2,7 +2,7 @@
 
 use super::file::{BackupRestore, SummaryFields, describe_backup, verify_backup};
 use crate::command::install::join::bring_up;
-use crate::command::install::new_token::{new_token_so_pin, secrets_not_read};
+use crate::command::install::new_member::{new_token_so_pin, secrets_not_read};
 use crate::command::prelude::*;
 use crate::config::inputs::Inputs;
 use crate::engine::{self, NewMember, Origin};

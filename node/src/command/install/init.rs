@@ -1,7 +1,7 @@
 //! `init`.
 
 use super::join::bring_up;
-use super::new_token::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
+use super::new_member::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
 use crate::command::prelude::*;
 use crate::config::inputs::Inputs;
 use crate::engine::{self, CreatedMember, Ensured, InitGroup, NewMember, Origin};

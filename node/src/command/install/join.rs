@@ -1,6 +1,6 @@
 //! `join`.
 
-use super::new_token::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
+use super::new_member::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
 use super::serve::SHUTDOWN_TIMEOUT;
 use crate::command::prelude::*;
 use crate::config::inputs::Inputs;

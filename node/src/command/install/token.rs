@@ -1,7 +1,7 @@
 //! `token`.
 
+use super::seal_pin::{self, SealPin};
 use crate::command::prelude::*;
-use crate::engine::seal_pin::{self, SealPin};
 use crate::token_check;
 use crate::token_check::arguments::TokenCheck;
 

@@ -4,7 +4,7 @@
 use super::force_quorum::NewEpoch;
 use super::migrate::examine_migration;
 use crate::command::diagnose::check::show_findings;
-use crate::command::install::new_token::{
+use crate::command::install::new_member::{
     CreateToken, created_member_output, new_token_so_pin, so_pin_source,
 };
 use crate::command::prelude::*;

@@ -9,7 +9,7 @@ const DEFAULT_PORT: u16 = 7400;
 const BEHIND_DEFAULT_ROUTE: [&str; 2] = ["198.51.100.1:7400", "[2001:db8::1]:7400"];
 
 /// The `host:port` for the other members. `peers` are the addresses of existing members.
-pub(super) fn advertised(given: Option<&str>, listen: Option<SocketAddr>, peers: &[&str]) -> Result<String> {
+pub(crate) fn advertised(given: Option<&str>, listen: Option<SocketAddr>, peers: &[&str]) -> Result<String> {
     let port = listen.map_or(DEFAULT_PORT, |address| address.port());
     if let Some(given) = given {
         return Ok(with_port(given, listen));
@@ -24,7 +24,7 @@ pub(super) fn advertised(given: Option<&str>, listen: Option<SocketAddr>, peers:
 }
 
 /// Completes `HOST[:PORT]`.
-pub(super) fn with_port(given: &str, listen: Option<SocketAddr>) -> String {
+pub(crate) fn with_port(given: &str, listen: Option<SocketAddr>) -> String {
     let port = listen.map_or(DEFAULT_PORT, |address| address.port());
     match given.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, port).to_string(),
@@ -39,7 +39,7 @@ pub(crate) fn of_peers(given: &[String], listen: Option<SocketAddr>) -> Vec<Stri
 }
 
 /// The only peer with this member's name, or with an IP address of this machine. Names may not resolve yet.
-pub(super) fn own_peer(peers: &[String], name: &str) -> Result<String> {
+pub(crate) fn own_peer(peers: &[String], name: &str) -> Result<String> {
     let own: Vec<_> =
         pnet_datalink::interfaces().into_iter().flat_map(|one| one.ips).map(|net| net.ip()).collect();
     let mut found = peers.iter().filter(|peer| match peer.parse::<SocketAddr>() {
@@ -55,7 +55,7 @@ pub(super) fn own_peer(peers: &[String], name: &str) -> Result<String> {
 }
 
 /// Where a member with this advertised address listens. An invalid one is reported with the configuration.
-pub(super) fn listening(advertised: &str) -> SocketAddr {
+pub(crate) fn listening(advertised: &str) -> SocketAddr {
     let port = HostPort::parse(advertised).map_or(DEFAULT_PORT, |address| address.port);
     match advertised.parse::<SocketAddr>() {
         Ok(address) if address.ip().is_loopback() => address,

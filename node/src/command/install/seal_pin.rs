@@ -1,9 +1,9 @@
 //! `token seal-pin`: gives the embedded token a random PIN that only `token.pin_key` decrypts. The token's
 //! database is replaced last and atomically, so an interrupted command can be repeated.
 
-use super::errors::{data_dir_error, start_error};
-use super::open_member_storage;
 use crate::config::Config;
+use crate::engine::errors::{data_dir_error, start_error};
+use crate::engine::open_member_storage;
 use crate::exit::{CommandError, Exit, Result};
 use crate::output::CommandOutput;
 use crate::secret::pin_key::MemberSecrets;
