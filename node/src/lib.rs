@@ -16,7 +16,7 @@ pub mod config; // the configuration file
 pub mod declared; // `keyraft apply` and `keyraft export`
 pub mod demo; // `keyraft demo`
 pub mod encoding; // hexadecimal, base64, PEM, ECDSA signatures
-pub mod engine; // creates, starts, checks and recovers a member
+pub mod engine; // opens and checks the member's store
 pub mod exit; // exit codes and errors
 pub mod kms_plugin; // `keyraft kms-plugin`
 pub mod mechanism; // mechanisms by name

@@ -12,7 +12,6 @@ use zeroize::Zeroizing;
 
 use super::values;
 use crate::config::Config;
-use crate::engine::errors::migrate_error;
 use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::operator::connect_as_operator;
 use crate::member_client::{MemberClient, SocketClient};
@@ -140,7 +139,7 @@ impl Global {
     pub(crate) fn load_stopped_member_config(&self) -> Result<Config> {
         let config = self.load_member_config()?;
         process::check_data_owner(&config)?;
-        keyraft_migrate::finish_interrupted(&config.member.dir).map_err(migrate_error)?;
+        keyraft_migrate::finish_interrupted(&config.member.dir)?;
         Ok(config)
     }
 }

@@ -13,9 +13,9 @@ use keyraft_protocol::{PeerAnswer, PeerRequest};
 use super::credentials::NewCredentials;
 use super::prelude::*;
 use crate::command::client::files::{read_certificate, read_signed_request};
+use crate::config::address::of_peers;
 use crate::files::text_file::{Access, replace_file};
 use crate::secret::SecretSource;
-use crate::setup::address::of_peers;
 
 /// Manage the certificates of operators on other machines
 #[derive(Debug, Subcommand)]

@@ -8,9 +8,8 @@ use keyraft_protocol::{PartitionRow, SecretBytes};
 
 use super::prelude::*;
 use crate::cli::global::default_partition;
-use crate::engine::group_pin;
 use crate::output::name_value_table;
-use crate::secret::{self, SecretPurpose, SecretSource};
+use crate::secret::{self, SecretPurpose, SecretSource, group_pin};
 
 /// Manage partitions, which separate the keys of applications
 #[derive(Debug, Subcommand)]
@@ -343,7 +342,7 @@ impl Action for PinCommand {
             secret::first_source(file, environment, options.pin_credential.as_ref()).ok_or_else(|| {
                 CommandError::usage("no PIN was specified", "use --pin-file, --pin-env or --pin-credential")
             })?;
-        let pin = crate::engine::group_pin(&source, secret::SecretPurpose::NewPin)?;
+        let pin = group_pin(&source, secret::SecretPurpose::NewPin)?;
         let default = default_partition();
         let other = options.partition.clone().filter(|partition| *partition != default);
         let place =

@@ -15,8 +15,14 @@ impl Inputs {
         result.map_err(|problem| self.problems.push(problem)).ok()
     }
 
+    /// The value that was made from these inputs, which is only missing if one of them has a problem.
+    pub fn finish<T>(mut self, value: Option<T>) -> Result<T> {
+        self.check()?;
+        value.ok_or_else(|| CommandError::unexpected("an input was not read"))
+    }
+
     /// Returns an error with all recorded problems. The first one determines the exit code.
-    pub fn check(&mut self) -> Result<()> {
+    fn check(&mut self) -> Result<()> {
         let problems = std::mem::take(&mut self.problems);
         let Some(first) = problems.first() else { return Ok(()) };
         if problems.len() == 1 {

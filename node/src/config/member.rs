@@ -16,8 +16,7 @@ impl Config {
     pub(crate) fn member_config(&self) -> Result<MemberConfig> {
         let mut inputs = Inputs::default();
         let member = self.read_member(&mut inputs);
-        inputs.check()?;
-        member.ok_or_else(|| CommandError::unexpected("the configuration cannot be read"))
+        inputs.finish(member)
     }
 
     /// The same for a command with further inputs. None if a secret cannot be read, which is recorded in `inputs`.

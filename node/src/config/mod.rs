@@ -26,6 +26,7 @@ mod values; // the types of values
 pub use schema::{example, reference};
 
 use crate::exit::{CommandError, Exit, Result};
+use crate::files::text_file::absolute;
 use crate::secret::SecretSource;
 use crate::secret::pin_key::PinKey;
 use file::{DomainFile, File, FormationFile, LogFile, MemberFile, TokenFile};
@@ -91,7 +92,7 @@ fn config_error(key: &str, why: impl fmt::Display, remedy: impl fmt::Display) ->
 
 impl Config {
     pub fn load(path: &Path) -> Result<Self> {
-        Self::read(path).and_then(|(absolute, text)| Self::parse(&absolute, &text))
+        Self::read(path).and_then(|(path, text)| Self::parse(&path, &text))
     }
 
     /// The absolute path of a file, and its content.
@@ -106,9 +107,7 @@ impl Config {
             };
             CommandError::new(Exit::Config, format!("cannot read the configuration {}: {e}", path.display()), help)
         })?;
-        let absolute =
-            std::path::absolute(path).map_err(|e| CommandError::io("finding the working directory", &e))?;
-        Ok((absolute, text))
+        Ok((absolute(path)?, text))
     }
 
     /// Parses and checks the content of the file `path`.

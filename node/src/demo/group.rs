@@ -2,13 +2,12 @@
 
 use super::arguments::{Demo, Settings};
 use crate::command::client::client_config;
-use crate::encoding::hex;
-use crate::engine::SocketClient;
 use crate::exit::{CommandError, Exit, Result};
-use crate::files::text_file::{Access, create_file, replace_file};
+use crate::files::text_file::{Access, absolute, create_file, replace_file};
 use crate::member_client::Requests;
-use crate::process::kill_member;
-use crate::secret::fill_random;
+use crate::member_client::SocketClient;
+use crate::process::{exit_of, kill_member};
+use crate::secret::random_hex;
 use keyraft_core::bounded_read;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits::SYSTEM_FILE_MAX_BYTES;
@@ -27,6 +26,8 @@ pub const STEP_LIMIT: Duration = Duration::from_secs(60);
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// The maximum time from a member's start to its first answer. Testing the token takes one or two seconds.
 const START_LIMIT: Duration = Duration::from_secs(60);
+
+const DOMAIN_SECRET_BYTES: usize = 32;
 
 /// The names of the members, and of their directories.
 const NAMES: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
@@ -117,8 +118,7 @@ impl Group {
         let dir = (options.start.clone())
             .or_else(|| options.dir.clone())
             .unwrap_or_else(|| std::env::temp_dir().join(format!("keyraft-demo-{}", std::process::id())));
-        let dir =
-            std::path::absolute(&dir).map_err(|e| CommandError::io("finding the working directory", &e))?;
+        let dir = absolute(&dir)?;
         let is_new = !dir.exists();
         create_dir(&dir)?;
         let mut group = Self::lock(dir)?;
@@ -129,10 +129,7 @@ impl Group {
         };
         group.is_lasting = options.is_lasting();
         let options = &options.settings;
-        let secret = group.dir.join("domain-secret");
-        let mut random = [0; 32];
-        fill_random(&mut random)?;
-        create_file(&secret, &hex(&random))?;
+        create_file(&group.dir.join("domain-secret"), &random_hex(DOMAIN_SECRET_BYTES)?)?;
         create_file(&group.dir.join("so-pin"), &options.so_pin)?;
         create_file(&group.pin_file(), &options.pin)?;
         let ports = free_ports(usize::from(options.members))?;
@@ -303,10 +300,8 @@ fn failed_command(command: &str, member: &str, output: &Output) -> CommandError 
     let error = stderr.find('{').and_then(|at| serde_json::from_str::<serde_json::Value>(&stderr[at..]).ok());
     let field = |name: &str| error.as_ref().and_then(|e| e["error"][name].as_str()).unwrap_or_default();
     let message = if field("message").is_empty() { stderr.trim_end() } else { field("message") };
-    let code = output.status.code();
-    let exit = Exit::ALL.iter().copied().find(|exit| code == Some(i32::from(exit.code())));
     let what = format!("'keyraft {command}' of member {member} failed: {message}");
-    CommandError::new(exit.unwrap_or(Exit::Unexpected), what, field("help"))
+    CommandError::new(exit_of(output.status), what, field("help"))
 }
 
 const LOG_LINES_MAX: usize = 8;
@@ -360,26 +355,21 @@ fn prepare_member(dir: &Path, name: &str, port: u16, options: &Settings, kind: &
     let member_dir = dir.join(name);
     create_dir(&member_dir)?;
     create_file(&member_dir.join("pin"), &options.pin)?;
-    let mut token = toml::Table::new();
-    token.insert("module".into(), kind.module().into());
-    token.insert("label".into(), format!("demo-{name}").into());
-    token.insert("pin_file".into(), "pin".into());
+    let section = |keys: &[(&str, &str)]| -> toml::Table {
+        keys.iter().map(|&(key, value)| (key.into(), value.into())).collect()
+    };
+    let (label, listen) = (format!("demo-{name}"), format!("127.0.0.1:{port}"));
+    let (module, secret) = (kind.module(), dir.join("domain-secret").display().to_string());
+    let mut token = section(&[("module", module.as_str()), ("label", label.as_str()), ("pin_file", "pin")]);
     if let TokenKind::Library(_) = kind {
         let conf = softhsm_conf(&member_dir)?.display().to_string();
         token.insert("environment".into(), toml::toml! { SOFTHSM2_CONF = conf }.into());
     }
-    let mut member = toml::Table::new();
-    member.insert("name".into(), name.into());
-    member.insert("data".into(), "data".into());
-    member.insert("listen".into(), format!("127.0.0.1:{port}").into());
-    member.insert("socket".into(), "sock".into());
-    let mut domain = toml::Table::new();
-    domain.insert("name".into(), "demo".into());
-    domain.insert("secret_file".into(), dir.join("domain-secret").display().to_string().into());
-    let mut file = toml::Table::new();
-    file.insert("member".into(), member.into());
-    file.insert("token".into(), token.into());
-    file.insert("domain".into(), domain.into());
+    let member =
+        section(&[("name", name), ("data", "data"), ("listen", listen.as_str()), ("socket", "sock")]);
+    let domain = section(&[("name", "demo"), ("secret_file", secret.as_str())]);
+    let sections = [("member", member), ("token", token), ("domain", domain)];
+    let file: toml::Table = sections.into_iter().map(|(name, keys)| (name.into(), keys.into())).collect();
     create_file(&member_dir.join("keyraft.toml"), &file.to_string())?;
     Member::open(name, member_dir)
 }
@@ -425,9 +415,7 @@ impl TokenKind {
         }
         let path = Path::new(name);
         if path.is_file() {
-            let path = std::path::absolute(path)
-                .map_err(|e| CommandError::io("finding the working directory", &e))?;
-            return Ok(Self::Library(path));
+            return absolute(path).map(Self::Library);
         }
         let found = dirs.iter().map(|dir| Path::new(dir).join(name)).find(|path| path.is_file());
         match found {

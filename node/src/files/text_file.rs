@@ -5,7 +5,7 @@ use keyraft_core::staged_file::StagedFile;
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::{PermissionsExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The owner and the mode of a file. None leaves what a new file gets.
 #[derive(Clone, Copy)]
@@ -61,6 +61,11 @@ fn creation_error(path: &Path, error: &io::Error) -> CommandError {
         _ => format!("cannot write {}: {error}", path.display()),
     };
     CommandError::usage(what, "use another --out")
+}
+
+/// A path that is valid in every working directory.
+pub(crate) fn absolute(path: &Path) -> Result<PathBuf> {
+    std::path::absolute(path).map_err(|e| CommandError::io("finding the working directory", &e))
 }
 
 #[cfg(test)]

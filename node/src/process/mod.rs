@@ -245,6 +245,12 @@ pub async fn stop_signal() -> &'static str {
     }
 }
 
+/// How another process of this program has ended.
+pub fn exit_of(status: std::process::ExitStatus) -> Exit {
+    let exit = Exit::ALL.iter().find(|exit| status.code() == Some(exit.code().into()));
+    exit.copied().unwrap_or(Exit::Unexpected)
+}
+
 /// The path of this program.
 pub fn own_path() -> Result<std::path::PathBuf> {
     std::env::current_exe().map_err(|e| CommandError::io("finding this program's path", &e))

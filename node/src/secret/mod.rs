@@ -9,6 +9,8 @@ use keyraft_core::bounded_read;
 use keyraft_core::limits::SECRET_FILE_MAX_BYTES;
 use keyraft_core::text;
 use keyraft_custody::admission::JoinSecret;
+use keyraft_engine::virtual_slot::pin;
+use keyraft_protocol::SecretBytes;
 use keyraft_token::Pin;
 use pin_key::PinKey;
 pub use purpose::SecretPurpose;
@@ -278,6 +280,20 @@ fn read_hidden_line(what: &str) -> io::Result<Zeroizing<Vec<u8>>> {
     writeln!(terminal)?;
     line.truncate(length?);
     Ok(line)
+}
+
+/// Reads a new PIN of the group's virtual token, and checks that it is allowed.
+pub fn group_pin(source: &SecretSource, purpose: SecretPurpose) -> Result<SecretBytes, CommandError> {
+    let pin = SecretBytes(Zeroizing::new(source.read(purpose)?.as_bytes().to_vec()));
+    pin::check_new(&pin).map_err(|e| CommandError::usage(format!("{source}: {e}"), "use another PIN"))?;
+    Ok(pin)
+}
+
+/// A new secret of this many random bytes, with twice as many digits.
+pub fn random_hex(length: usize) -> Result<Zeroizing<String>, CommandError> {
+    let mut bytes = Zeroizing::new(vec![0; length]);
+    fill_random(&mut bytes)?;
+    Ok(Zeroizing::new(data_encoding::HEXLOWER.encode(&bytes)))
 }
 
 /// Fills a buffer with random bytes.

@@ -3,10 +3,10 @@
 
 use crate::config::Config;
 use crate::encoding::authority_pem_with;
-use crate::engine::SocketClient;
 use crate::exit::{CommandError, Exit, Result};
 use crate::files::text_file::{Access, replace_file};
 use crate::member_client::Requests;
+use crate::member_client::SocketClient;
 pub(crate) use keyraft::operations::client_folder::CONFIG;
 use keyraft_client::config::{ClientFile, read_text, with_members};
 use keyraft_client::operator_folder::AUTHORITY;

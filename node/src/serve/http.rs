@@ -1,7 +1,7 @@
 //! The HTTP port for monitoring: `/metrics` for Prometheus, `/healthz` for supervision, `/ready` for load balancers, and
 //! `/in-sync` for rollouts. It is read-only, and contains metrics and the status of the member, but no information about keys.
 
-use crate::engine::{Health, Monitor};
+use crate::engine::errors::wait_for_address;
 use crate::exit::{CommandError, Exit, Result};
 use axum::Router;
 use axum::extract::State;
@@ -12,6 +12,7 @@ use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
+use keyraft_engine::member::{Health, Monitor};
 use keyraft_engine::telemetry::metrics;
 use keyraft_engine::transport::{ConnectionSlot, serve_port};
 use serde_json::json;
@@ -30,7 +31,7 @@ impl MonitoringPort {
             let what = format!("cannot listen for monitoring on {address}: {e}");
             if keyraft_engine::transport::is_address_missing(&e) {
                 let advice = "This machine does not have the address: bring its interface up, or correct member.metrics";
-                return crate::engine::wait_for_address(&format!("{what}. {advice}"));
+                return wait_for_address(&format!("{what}. {advice}"));
             }
             CommandError::new(Exit::Config, what, "change or remove member.metrics")
         })

@@ -9,13 +9,18 @@ pub mod supervisor; // restarts a crashed member
 
 use self::http::MonitoringPort;
 use crate::command::report::problem_count;
-use crate::config::{Config, LogSection};
-use crate::engine::{self, FatalError, RunningMember};
+use crate::config::{Config, LogSection, secret_files};
+use crate::engine::errors::{wait_for_address, wait_for_token};
+use crate::engine::open_storage_to_serve;
 use crate::exit::{CommandError, Exit, Result};
 use crate::process;
 use keyraft_core::events::Event;
-use keyraft_engine::member::{Examination, TokenProbe};
-use keyraft_token::Token;
+use keyraft_core::group_size;
+use keyraft_engine::member::{
+    self, Engine, Examination, FatalError, StartError, StoredCertificates, TokenProbe,
+};
+use keyraft_engine::raft::ConsensusError;
+use keyraft_token::{Token, TokenError};
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing_subscriber::EnvFilter;
@@ -65,8 +70,8 @@ pub fn lock_memory() {
 /// true if the member's process ended unexpectedly before: it skips the checks.
 pub async fn serve(config: &Config, again: bool) -> Result<()> {
     // The lock of the store prevents two processes from using the same token, so it comes first.
-    let storage = engine::open_storage_to_serve(config, again).await?;
-    engine::unseal_to_serve(config)?;
+    let storage = open_storage_to_serve(config, again).await?;
+    unseal_to_serve(config)?;
     let formation = config.read_formation()?;
     let disk_full = storage.disk_full.clone();
     let token = if again { None } else { with_open_timeout(config, check_before_start(config)).await? };
@@ -74,9 +79,13 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
         Some(address) => Some(MonitoringPort::bind(address).await?),
         None => None,
     };
-    let result =
-        with_open_timeout(config, RunningMember::start(config, storage, formation.clone(), token, again))
-            .await;
+    let start = async {
+        let (member, files) = (config.member_config()?, Some(secret_files::beside(&config.path)));
+        let started =
+            Engine::start_after_check(member, formation.clone(), token, files, storage.log, storage.store);
+        started.await.map_err(|error| explain_start(config, error, again))
+    };
+    let result = with_open_timeout(config, start).await;
     let running = result.map_err(|problem| retry_if_full(problem, &disk_full))?;
     // Ends with this function, before the member stops.
     let mut monitors = tokio::task::JoinSet::new();
@@ -92,7 +101,7 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
             tracing::info!(code = Event::MemberStopping.code(), signal, "stopping");
             None
         }
-        error = running.failed(probe) => Some(error),
+        error = running.failed_with_probe(probe) => Some(error),
         () = keyraft::operations::ensure::removed_before_start(&config.member.dir, formation.as_ref()) => {
             let what = format!("{} was removed from its group", running.member());
             return Err(CommandError::refused(what, "run 'keyraft setup', which lets it join again"));
@@ -125,6 +134,31 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
     }
 }
 
+/// Decrypts the secrets of a member with `token.pin_key`. A device that is away is waited for like a token.
+fn unseal_to_serve(config: &Config) -> Result<()> {
+    if !config.domain_secret.is_sealed() {
+        return Ok(());
+    }
+    config.read_token_pin().map(drop).map_err(|error| match error.exit {
+        Exit::TryAgain => CommandError { help: error.help, ..wait_for_token(&error.message) },
+        _ => error,
+    })
+}
+
+/// If the token or the address is only missing, the exit code asks for another start.
+fn explain_start(config: &Config, error: StartError, again: bool) -> CommandError {
+    match error {
+        // The library has worked before.
+        StartError::Token(TokenError::Module { .. }) if again => wait_for_token(&error.to_string()),
+        _ if error.is_token_unavailable() => wait_for_token(&error.to_string()),
+        _ if error.is_address_missing() => wait_for_address(&error.to_string()),
+        StartError::Consensus(ConsensusError::Gap { .. }) => {
+            CommandError { help: group_size::damage_advice(&config.member.dir), ..error.into() }
+        }
+        _ => error.into(),
+    }
+}
+
 /// If the member stopped because of a full disk, its supervisor restarts it. The new process waits for free
 /// space.
 fn retry_if_full(problem: CommandError, disk_full: &AtomicBool) -> CommandError {
@@ -143,15 +177,16 @@ async fn with_open_timeout<T>(config: &Config, work: impl Future<Output = Result
     let limit = config.member.token.settings.timeouts.open;
     tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
         let what = format!("its library did not open it within {} s", limit.as_secs());
-        Err(engine::wait_for_token(&what))
+        Err(wait_for_token(&what))
     })
 }
 
 /// The open token, or an error if `check` finds a problem.
 async fn check_before_start(config: &Config) -> Result<Option<Token>> {
-    let Examination { findings, token, is_token_unavailable } = engine::examine(config).await?;
+    let Examination { findings, token, is_token_unavailable } =
+        member::examine(&config.member_config()?, &StoredCertificates::default()).await;
     if let Some(reason) = findings.errors.last().filter(|_| is_token_unavailable) {
-        return Err(engine::wait_for_token(reason));
+        return Err(wait_for_token(reason));
     }
     for note in &findings.notes {
         tracing::info!(code = Event::CheckWarning.code(), "{note}");

@@ -2,9 +2,9 @@
 //! with that peer's setup, and is lost with its disk. So it never creates a second group.
 
 use super::arguments::Setup;
-use super::files::{Installation, absolute, file_error, has_member};
+use super::files::{Installation, file_error, has_member};
 use crate::command::prelude::*;
-use crate::files::text_file::{Access, replace_file};
+use crate::files::text_file::{Access, absolute, replace_file};
 
 const FILE: &str = "setup-create-group";
 

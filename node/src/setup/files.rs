@@ -9,7 +9,7 @@ use crate::config::secret_files::recovery_key_beside;
 pub(super) use crate::config::secret_files::{SO_PIN, USER_PIN};
 use crate::encoding::authority_pem_with;
 use crate::exit::{CommandError, Exit, Result};
-use crate::files::text_file::{Access, replace_file};
+use crate::files::text_file::{Access, absolute, replace_file};
 use crate::process::passwd;
 use crate::recovery_key;
 use crate::serve::client_folder;
@@ -353,11 +353,6 @@ impl Installation {
     fn write_file(&self, name: &str, text: &str, access: Access) -> Result<()> {
         replace_file(&self.path(name), text, access)
     }
-}
-
-/// A path that is valid in every working directory.
-pub(super) fn absolute(path: &Path) -> Result<PathBuf> {
-    std::path::absolute(path).map_err(|e| CommandError::io("finding the working directory", &e))
 }
 
 pub(super) fn has_member(data: &Path) -> Result<bool> {

@@ -8,7 +8,7 @@ use super::{repetition, restore};
 use crate::command::client::enrollment::add_client;
 use crate::command::credentials::pending_key;
 use crate::command::prelude::*;
-use crate::engine::SocketClient;
+use crate::member_client::SocketClient;
 use crate::recovery_key::PrivateKeySource;
 use crate::serve::client_folder;
 use keyraft_core::domain::machine_client::{client_name, owner};

@@ -3,14 +3,15 @@
 //! its checksum reveals a line that was cut off.
 
 use super::files::USER_PIN;
+use crate::command::install::new_member::read_invitation_text;
 use crate::config::Config;
-use crate::engine::Invitation;
 use crate::exit::{CommandError, Result};
 use crate::member_client::Requests;
 use crate::secret::SecretPurpose;
 use data_encoding::BASE64URL_NOPAD;
 use keyraft_core::bounded_read;
 use keyraft_core::limits::SECRET_FILE_MAX_BYTES;
+use keyraft_custody::admission::Invitation;
 use keyraft_protocol::typed;
 use std::io::{ErrorKind, IsTerminal};
 use zeroize::Zeroizing;
@@ -90,7 +91,7 @@ pub(crate) async fn invite(
 
 /// Reads an invitation from a file, or from standard input if the path is `-`.
 pub(super) fn read_invitation(path: &std::path::Path) -> Result<SetupInvitation> {
-    SetupInvitation::parse(&crate::engine::read_invitation_text(path)?)
+    SetupInvitation::parse(&read_invitation_text(path)?)
 }
 
 /// The addresses of the members in an invitation.

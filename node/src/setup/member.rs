@@ -10,14 +10,17 @@ use super::processes::{keyraft, start_error, systemctl};
 use super::signals;
 use crate::command::backup::restore::warn_of_unsupported;
 use crate::command::install::init::InitLock;
-use crate::command::install::join::bring_up;
-use crate::command::install::new_member::secrets_not_read;
+use crate::command::install::new_member::{NewMember, clear_attempt, create_token};
 use crate::command::prelude::*;
 use crate::config::inputs::Inputs;
-use crate::engine::{self, InitGroup, Invitation, NewMember, Origin};
+use crate::process;
 use crate::recovery_key::{KeyInToken, PrivateKeySource, read_public};
-use keyraft_engine::member::VerifiedBackup;
+use keyraft::operations::ensure::{Origin, SetupError};
+use keyraft_core::bounded_read;
+use keyraft_custody::admission::Invitation;
+use keyraft_engine::member::{InitGroup, VerifiedBackup, data_dir, setup_attempt};
 use keyraft_protocol::SecretBytes;
+use keyraft_storage::Storage;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -149,12 +152,37 @@ fn send(installation: &Installation, request: &Request, input: Stdio) -> Result<
 }
 
 fn not_created(status: ExitStatus, reason: &str) -> CommandError {
-    let exit = Exit::ALL.iter().find(|exit| status.code() == Some(exit.code().into()));
     CommandError::new(
-        exit.copied().unwrap_or(Exit::Unexpected),
+        process::exit_of(status),
         format!("the member was not created: {reason}"),
         "after you have corrected this, run 'keyraft setup' again",
     )
+}
+
+/// Create the configured token for 'setup', with the security officer's PIN from standard input
+#[derive(Debug, Args)]
+#[command(hide = true)]
+pub struct SetupToken;
+
+impl Action for SetupToken {
+    fn scope(&self) -> Scope {
+        Scope::DataDirectory
+    }
+
+    fn start(&self, global: &Global) -> Result<CommandOutput> {
+        let config = self.prepare_offline(global)?;
+        let dir = &config.member.dir;
+        data_dir::check_vacant(dir)?;
+        // The attempt that is recorded here allows the next step to delete the store.
+        let earlier = setup_attempt::load(dir)?;
+        if Storage::exists(dir) && earlier.is_none_or(|attempt| attempt.recovered_member) {
+            return Err(SetupError::IdentityMissing(dir.clone()).into());
+        }
+        let input = bounded_read::all(std::io::stdin(), limits::TEXT_MAX_BYTES);
+        let so_pin = input.map_err(|e| CommandError::io("reading the PIN", &e))?;
+        create_token(&config, str::from_utf8(&so_pin).map_err(CommandError::unexpected)?, false)?;
+        Ok(CommandOutput::default())
+    }
 }
 
 /// Create the member that 'setup' describes in the environment
@@ -174,21 +202,19 @@ impl Action for SetupMember {
         let request: Request = serde_json::from_str(&text).map_err(|_| {
             CommandError::usage("this command is a step of 'keyraft setup'", "run that instead")
         })?;
-        request.waiting_setup.map_or(Ok(()), crate::process::exit_with_parent)?;
+        request.waiting_setup.map_or(Ok(()), process::exit_with_parent)?;
         let mut inputs = Inputs::default();
-        let member =
-            NewMember::read(&config, request.token_so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
+        let member = NewMember::read(&config, Ok(request.token_so_pin), &mut inputs);
         let origin = inputs.take(request.origin.read(&config));
-        inputs.check()?;
-        let (member, origin) = member.zip(origin).ok_or_else(secrets_not_read)?;
-        let ensured = bring_up(global, member, origin)?;
+        let (member, origin) = inputs.finish(member.zip(origin))?;
+        let ensured = member.bring_up(global, origin)?;
         ensured.restored.iter().for_each(warn_of_unsupported);
         if let Some(report) = &ensured.joined {
             let notes = output::DependencyView::new(&report.dependencies, |_| true).notes();
             notes.iter().for_each(|note| eprintln!("note: {note}"));
         }
         if request.waiting_setup.is_none() {
-            engine::clear_attempt(&config)?;
+            clear_attempt(&config)?;
         }
         Ok(CommandOutput::default())
     }
@@ -224,7 +250,8 @@ impl RequestedOrigin {
                 let key = match recovery_key {
                     PrivateKey::Pkcs8(key) => PrivateKeySource::Pkcs8(key).open()?,
                     PrivateKey::Token { uri, pin } => {
-                        let mut key = KeyInToken::parse(&uri)?.ok_or_else(secrets_not_read)?;
+                        let mut key = KeyInToken::parse(&uri)?
+                            .ok_or_else(|| CommandError::unexpected("the recovery key is no URI"))?;
                         key.pin = pin;
                         key.open()?
                     }

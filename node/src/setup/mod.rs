@@ -42,12 +42,13 @@ mod summary; // what was set up, and the next steps
 pub use arguments::Setup;
 pub use invitation::SetupInvitation;
 pub(crate) use invitation::invite;
-pub use member::SetupMember;
+pub use member::{SetupMember, SetupToken};
 
 use crate::command::prelude::*;
+use crate::process;
 use crate::recovery_key::PrivateKeySource;
-use crate::{engine, process};
 use files::{Installation, Progress};
+use keyraft::operations::ensure;
 use keyraft_core::events::Event;
 use plan::{Group, Mode};
 use processes::StartedMember;
@@ -72,21 +73,6 @@ impl Action for Setup {
             return creation_request::make(global);
         }
         std::process::exit(run(global, self, runtime(false)?)?.into())
-    }
-}
-
-/// Create the configured token for 'setup', with the security officer's PIN from standard input
-#[derive(Debug, Args)]
-#[command(hide = true)]
-pub struct SetupToken;
-
-impl Action for SetupToken {
-    fn scope(&self) -> Scope {
-        Scope::DataDirectory
-    }
-
-    fn start(&self, global: &Global) -> Result<CommandOutput> {
-        crate::engine::create_first_token(&self.prepare_offline(global)?).map(|()| CommandOutput::default())
     }
 }
 
@@ -115,11 +101,11 @@ fn run(global: &Global, options: &Setup, runtime: Runtime) -> Result<u8> {
     let (mut mode, has_changed) = prepare(&installation, options, &progress, &runtime, &mut recovery_key)?;
     let config = Config::load(&installation.config)?;
     let must_rejoin = match progress {
-        Progress::Vacant => false,
-        Progress::Lost => true,
-        Progress::Created(_) | Progress::Finished => {
-            config.rejoins() && runtime.block_on(engine::must_rejoin(&config))?
-        }
+        Progress::Created(_) | Progress::Finished if config.rejoins() => match config.read_formation()? {
+            Some(peers) => runtime.block_on(ensure::must_rejoin(&config.member.dir, &peers))?,
+            None => false,
+        },
+        _ => matches!(progress, Progress::Lost),
     };
     if must_rejoin {
         member::rejoin(&installation, &config)?;

@@ -5,8 +5,7 @@ use super::arguments::Setup;
 use super::files::{self, Installation};
 use super::invitation::{SetupInvitation, peers, read_invitation};
 use super::plan::{
-    DEFAULT_NAME, Group, INVITATION_VARIABLE, Mode, Plan, host_name, invitation_variable, random_hex,
-    random_pin,
+    DEFAULT_NAME, Group, INVITATION_VARIABLE, Mode, Plan, host_name, invitation_variable, random_pin,
 };
 use super::{recovery_key, restore, settings};
 use crate::cli::global::typed_line;
@@ -14,7 +13,7 @@ use crate::command::install::init::InitLock;
 use crate::config::{Config, address};
 use crate::exit::{CommandError, Exit, Result};
 use crate::recovery_key::files::check_absent;
-use crate::secret::{SecretPurpose, SecretSource};
+use crate::secret::{SecretPurpose, SecretSource, random_hex};
 use keyraft_custody::admission::JoinSecret;
 use keyraft_engine::virtual_slot::pin;
 use keyraft_protocol::SecretBytes;

@@ -2,11 +2,10 @@
 
 use super::arguments::Setup;
 use crate::command::install::init::InitLock;
-use crate::encoding::hex;
-use crate::engine::Invitation;
 use crate::exit::{CommandError, Result};
 use crate::recovery_key::PrivateKeySource;
-use crate::secret::fill_random;
+use crate::secret::random_hex;
+use keyraft_custody::admission::Invitation;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
@@ -134,10 +133,4 @@ pub(super) fn host_name() -> String {
 
 pub(super) fn random_pin() -> Result<Zeroizing<String>> {
     random_hex(PIN_BYTES)
-}
-
-pub(super) fn random_hex(length: usize) -> Result<Zeroizing<String>> {
-    let mut bytes = Zeroizing::new(vec![0; length]);
-    fill_random(&mut bytes)?;
-    Ok(Zeroizing::new(hex(&bytes)))
 }

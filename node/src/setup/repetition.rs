@@ -7,6 +7,7 @@ use super::plan::{Mode, invitation_variable};
 use super::settings;
 use crate::command::prelude::*;
 use crate::config::address;
+use keyraft::operations::ensure::existing_member;
 use keyraft_engine::member::FIRST_MEMBER;
 use keyraft_protocol::LockStatus;
 use keyraft_token::SlotChoice;
@@ -22,7 +23,7 @@ fn refusal(installation: &Installation, why: impl std::fmt::Display) -> CommandE
 /// Refuses options that describe another member than the one in the files.
 pub(super) fn check_files(installation: &Installation, options: &Setup) -> Result<()> {
     let config = Config::load(&installation.config)?;
-    let existing = crate::engine::existing_member(&config)?;
+    let existing = existing_member(&config.member.dir)?;
     let invitation = match &options.join {
         // The invitation is used up, so its file may have been deleted.
         Some(path) => (path.as_os_str() == "-" || path.exists()).then(|| read_invitation(path)),

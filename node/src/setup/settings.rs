@@ -1,9 +1,10 @@
 //! The keys of the configuration and the copies of secrets that setup's options set, and how later options change them.
 
 use super::arguments::Setup;
-use super::files::{self, DOMAIN_SECRET, Installation, JOIN_SECRET, TOKEN_PIN, USER_PIN};
+use super::files::{DOMAIN_SECRET, Installation, JOIN_SECRET, TOKEN_PIN, USER_PIN};
 use crate::config::{Config, address};
 use crate::exit::{CommandError, Result};
+use crate::files::text_file::absolute;
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft_core::bounded_read;
 use keyraft_token::TokenSettings;
@@ -26,7 +27,7 @@ pub(super) fn given(options: &Setup) -> Result<Settings> {
     let list = |all: &[String]| (!all.is_empty()).then(|| all.to_vec().into());
     let flag = |is_set: bool| is_set.then_some(true.into());
     let advertise = options.advertise.as_deref().map(|given| address::with_port(given, options.listen));
-    let module = options.module.as_deref().map(files::absolute).transpose()?;
+    let module = options.module.as_deref().map(absolute).transpose()?;
     let slot = options.token_slot.map(Value::try_from).transpose();
     let initialize_args = options.token_initialize_args_file.as_deref().map(initialize_args).transpose()?;
     Ok(vec![

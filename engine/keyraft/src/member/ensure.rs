@@ -138,8 +138,19 @@ pub async fn ensure_member(
             restored = Some(backup.restore(settings, storage.log, storage.store).await?);
         }
     }
+    Ok(Ensured { existed, joined, restored, ..existing_member(dir)? })
+}
+
+/// The member that the directory has already.
+pub fn existing_member(dir: &Path) -> Result<Ensured, SetupError> {
     let identity = data_dir::load(dir)?;
-    Ok(Ensured { group: identity.group, member: identity.member, existed, joined, restored })
+    Ok(Ensured {
+        group: identity.group,
+        member: identity.member,
+        existed: true,
+        joined: None,
+        restored: None,
+    })
 }
 
 async fn create_group(settings: MemberConfig, group: InitGroup) -> Result<(), SetupError> {

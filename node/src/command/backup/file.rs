@@ -3,7 +3,6 @@
 use crate::command::install::new_member::CreateToken;
 use crate::command::prelude::*;
 use crate::command::streams;
-use crate::engine::RecoveryKey;
 use crate::secret::fill_random;
 use keyraft_core::bounded_read;
 use keyraft_core::domain::{ConflictReport, ConflictingObject, unlisted_differences};
@@ -13,6 +12,7 @@ use keyraft_core::temporary::TemporaryPath;
 use keyraft_custody::backup::{Header, check_signature};
 use keyraft_engine::member::VerifiedBackup;
 use keyraft_protocol::BackupSummary;
+use keyraft_token::RecoveryKey;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, Token, TokenConfig, TokenSettings};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fmt::Display;

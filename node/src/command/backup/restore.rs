@@ -1,11 +1,10 @@
 //! `backup restore` of a whole group.
 
 use super::file::{BackupRestore, SummaryFields, describe_backup, verify_backup};
-use crate::command::install::join::bring_up;
-use crate::command::install::new_member::{new_token_so_pin, secrets_not_read};
+use crate::command::install::new_member::{NewMember, clear_attempt};
 use crate::command::prelude::*;
 use crate::config::inputs::Inputs;
-use crate::engine::{self, NewMember, Origin};
+use keyraft::operations::ensure::Origin;
 use keyraft_core::domain::{ClusterEpoch, list_recovery_keys};
 use keyraft_engine::member::RestoreReport;
 
@@ -15,18 +14,17 @@ pub(super) fn restore_group(
     config: &Config,
     options: &BackupRestore,
 ) -> Result<CommandOutput> {
-    let (so_pin, mut inputs) = (new_token_so_pin(&options.token)?, Inputs::default());
-    let member = NewMember::read(config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
-    inputs.check()?;
+    let mut inputs = Inputs::default();
+    let member = NewMember::read(config, options.token.read_so_pin(), &mut inputs);
+    let member = inputs.finish(member)?;
     let backup = verify_backup(&options.file, &options.recovery_key)?
         .accepting(options.accept_token.as_slice())
         .accepting_unconfirmed(options.accept_unconfirmed)
         .map_err(|error| CommandError::refused(error, ""))?;
     let recovery_keys = list_recovery_keys(&backup.state().recovery_keys(), "and");
-    let ensured =
-        bring_up(global, member.ok_or_else(secrets_not_read)?, Origin::Backup(Box::new(backup), None))?;
+    let ensured = member.bring_up(global, Origin::Backup(Box::new(backup), None))?;
     let report = ensured.restored.expect("the origin is a backup");
-    engine::clear_attempt(config)?;
+    clear_attempt(config)?;
     warn_of_unsupported(&report);
     let text = format!(
         "restored {}. This member is {}, the only one of epoch {}: start it with 'keyraft serve', then add \

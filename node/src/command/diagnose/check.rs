@@ -100,7 +100,7 @@ fn warn_about_short_pin(global: &Global) {
         && let Ok(config) = Config::load(&global.config)
         && matches!(config.token_pin, Some(SecretSource::File(_)))
         && let Ok(pin) = config.read_token_pin()
-        && let Some(note) = engine::short_pin_note(&config.token_config(pin))
+        && let Some(note) = keyraft_engine::member::short_pin_note(&config.token_config(pin))
     {
         eprintln!("note: {}", printable(&note));
     }

@@ -1,13 +1,13 @@
 //! `init`.
 
-use super::join::bring_up;
-use super::new_member::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
+use super::new_member::{CreateToken, NewMember, clear_attempt, created_member_output};
 use crate::command::prelude::*;
 use crate::config::inputs::Inputs;
-use crate::engine::{self, CreatedMember, Ensured, InitGroup, NewMember, Origin};
 use crate::recovery_key::{self, KeyInToken};
 use crate::secret::{self, SecretPurpose, SecretSource};
+use keyraft::operations::ensure::{Ensured, Origin, existing_member, was_interrupted};
 use keyraft_core::domain::Replication;
+use keyraft_engine::member::InitGroup;
 use keyraft_protocol::SecretBytes;
 
 /// Create a group with this machine's token as its first member. If the configuration has peers, wait for them, and
@@ -111,16 +111,15 @@ impl Action for Init {
         let config = self.prepare_offline(global)?;
         // Another member in the data directory is reported before its port, which is in use.
         if config.formation.is_none() {
-            engine::already_created(&config, false)?;
+            was_interrupted(&config.member.dir, false)?;
         }
         let mut inputs = Inputs::default();
         let peers = inputs.take(config.read_formation()).flatten();
-        let so_pin = inputs.take(new_token_so_pin(&self.token)).flatten();
-        let member = NewMember::read(&config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
+        let member = NewMember::read(&config, self.token.read_so_pin(), &mut inputs);
         let accepted_tokens = inputs.take(self.lock.accepted_names(&config)).unwrap_or_default();
         let recovery_key = inputs.take(initial_recovery_key(self, &config)).flatten();
         let (user_pin, so_pin) = group_pins(&self.pins, &mut inputs);
-        inputs.check()?;
+        let member = inputs.finish(member)?;
         let group = InitGroup {
             label: self.label.clone(),
             recovery_key,
@@ -131,13 +130,11 @@ impl Action for Init {
             accepted_tokens,
             ..InitGroup::default()
         };
-        let member = member.ok_or_else(secrets_not_read)?;
         if let Some(peers) = peers {
-            return bring_up(global, member, Origin::Peers(peers, Some(group))).map(formed);
+            return member.bring_up(global, Origin::Peers(peers, Some(group))).map(formed);
         }
         let recoverable = group.recovery_key.is_some();
-        let created =
-            CreatedMember { recoverable, ..bring_up(global, member, Origin::NewGroup(group))?.into() };
+        let created = member.bring_up(global, Origin::NewGroup(group))?;
         let pins = &self.pins;
         if pins.group_pin_file.is_none()
             && pins.group_pin_env.is_none()
@@ -155,8 +152,8 @@ impl Action for Init {
             "created group {} '{}' with this member as {}: start it with 'keyraft serve'",
             created.group, self.label, created.member
         );
-        print(&created_member_output(text, &created), global.json)?;
-        engine::clear_attempt(&config).map(|()| CommandOutput::default())
+        print(&created_member_output(text, &created, recoverable), global.json)?;
+        clear_attempt(&config).map(|()| CommandOutput::default())
     }
 }
 
@@ -177,7 +174,7 @@ fields! {
 fn initial_recovery_key(options: &Init, config: &Config) -> Result<Option<Vec<u8>>> {
     let Some(key) = &options.recovery_key else {
         let only_joins = config.formation.as_ref().is_some_and(|peers| peers.only_join);
-        if options.no_recovery_key || only_joins || engine::existing_member(config).is_ok() {
+        if options.no_recovery_key || only_joins || existing_member(&config.member.dir).is_ok() {
             return Ok(None);
         }
         return Err(CommandError::usage(
@@ -199,7 +196,7 @@ fn initial_recovery_key(options: &Init, config: &Config) -> Result<Option<Vec<u8
 /// The user's and the security officer's PIN of the group, if they are specified.
 fn group_pins(pins: &GroupPins, inputs: &mut Inputs) -> (Option<SecretBytes>, Option<SecretBytes>) {
     let mut read = |source: Option<SecretSource>, purpose| {
-        source.and_then(|source| inputs.take(engine::group_pin(&source, purpose)))
+        source.and_then(|source| inputs.take(secret::group_pin(&source, purpose)))
     };
     let user = secret::first_source(
         pins.group_pin_file.as_ref(),

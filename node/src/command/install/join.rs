@@ -1,10 +1,11 @@
 //! `join`.
 
-use super::new_member::{CreateToken, created_member_output, new_token_so_pin, secrets_not_read};
-use super::serve::SHUTDOWN_TIMEOUT;
+use super::new_member::{CreateToken, NewMember, clear_attempt, created_member_output, read_invitation_text};
 use crate::command::prelude::*;
 use crate::config::inputs::Inputs;
-use crate::engine::{self, Ensured, NewMember, Origin};
+use keyraft::operations::ensure::{Origin, existing_member, was_interrupted};
+use keyraft_custody::admission::Invitation;
+use keyraft_engine::member::confirm_join;
 
 /// Join the group of an invitation
 #[derive(Debug, Args)]
@@ -26,64 +27,28 @@ impl Action for Join {
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         let config = self.prepare_offline(global)?;
-        let interrupted = engine::already_created(&config, true)?;
-        let created = match (interrupted, engine::read_invitation(&self.invitation)) {
+        let dir = &config.member.dir;
+        let interrupted = was_interrupted(dir, true)?.then(|| existing_member(dir)).transpose()?;
+        let invitation = read_invitation_text(&self.invitation).and_then(|text| {
+            Invitation::parse(&text)
+                .map_err(|e| CommandError::usage(e, "create a new one with 'keyraft invite'"))
+        });
+        let created = match (interrupted, invitation) {
             // Nothing is left to create, so the token's PINs and a free port are not needed.
-            (Some(created), Ok(invitation)) => {
-                engine::confirm_join(&config, &invitation).map(|()| created)?
-            }
+            (Some(created), Ok(invitation)) => confirm_join(dir, invitation.group).map(|()| created)?,
             // The invitation is used up, so its file may have been deleted.
             (Some(created), Err(_)) => created,
             (None, invitation) => {
                 let mut inputs = Inputs::default();
                 let invitation = inputs.take(invitation);
-                let so_pin = inputs.take(new_token_so_pin(&self.token)).flatten();
-                let member = NewMember::read(&config, so_pin.as_ref().map(|pin| pin.as_str()), &mut inputs);
-                inputs.check()?;
-                let (member, invitation) = member.zip(invitation).ok_or_else(secrets_not_read)?;
-                bring_up(global, member, Origin::Invitation(invitation))?.into()
+                let member = NewMember::read(&config, self.token.read_so_pin(), &mut inputs);
+                let (member, invitation) = inputs.finish(member.zip(invitation))?;
+                member.bring_up(global, Origin::Invitation(invitation))?
             }
         };
         let text =
             format!("joined group {} as {}: start it with 'keyraft serve'", created.group, created.member);
-        print(&created_member_output(text, &created), global.json)?;
-        engine::clear_attempt(&config).map(|()| CommandOutput::default())
-    }
-}
-
-/// Gives the data directory its member.
-pub(crate) fn bring_up(global: &Global, member: NewMember, origin: Origin) -> Result<Ensured> {
-    match origin {
-        Origin::Invitation(_) | Origin::Peers(..) => run_join(global, member.ensure(origin)),
-        Origin::NewGroup(_) | Origin::Backup(..) => runtime(true)?.block_on(member.ensure(origin)),
-    }
-}
-
-/// Only an explicit `--timeout` limits a join, because testing a slow token takes longer than the default.
-fn run_join<T>(global: &Global, join: impl Future<Output = Result<T>>) -> Result<T> {
-    let runtime = runtime(true)?;
-    if !global.has_explicit_deadline {
-        return runtime.block_on(join);
-    }
-    let result = runtime.block_on(async { tokio::time::timeout(global.deadline(), join).await });
-    result.unwrap_or_else(|_| {
-        runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-        let what = format!("joining did not finish within {} s", global.deadline);
-        Err(CommandError::new(Exit::TryAgain, what, "run this command again: it continues where it stopped"))
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cli::Cli;
-    use clap::Parser;
-
-    #[test]
-    fn explicit_deadline_ends_a_join() {
-        let mut global =
-            Cli::try_parse_from(["keyraft", "join", "-", "--timeout", "1"]).expect("parses").global;
-        global.has_explicit_deadline = true;
-        assert_eq!(run_join::<()>(&global, std::future::pending()).expect_err("ends").exit, Exit::TryAgain);
+        print(&created_member_output(text, &created, true), global.json)?;
+        clear_attempt(&config).map(|()| CommandOutput::default())
     }
 }

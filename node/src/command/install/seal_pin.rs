@@ -2,23 +2,24 @@
 //! database is replaced last and atomically, so an interrupted command can be repeated.
 
 use crate::config::Config;
-use crate::engine::errors::{data_dir_error, start_error};
 use crate::engine::open_member_storage;
 use crate::exit::{CommandError, Exit, Result};
 use crate::output::CommandOutput;
 use crate::secret::pin_key::MemberSecrets;
-use crate::secret::{SecretPurpose, SecretSource, fill_random, read_device_pin};
+use crate::secret::{SecretPurpose, SecretSource, random_hex, read_device_pin};
 use keyraft_core::bounded_read;
 use keyraft_core::limits::STORED_FILE_MAX_BYTES;
 use keyraft_core::staged_file::{StagedFile, sync_directory_of};
 use keyraft_core::temporary::TemporaryPath;
 use keyraft_custody::admission::Domain;
-use keyraft_engine::member::data_dir;
+use keyraft_engine::member::{StartError, data_dir};
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenError};
 use std::fs;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
+/// Random bytes in a PIN.
+const PIN_BYTES: usize = 32;
 const DATABASE: &str = "token.sql";
 /// On a disk, a copy of the token under its old PINs would stay in the free blocks.
 const MEMORY_DIR: &str = "/dev/shm";
@@ -50,7 +51,7 @@ pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput> {
         options.so_pin_file.as_deref().map(|path| read(path, SecretPurpose::NewTokenSoPin)).transpose()?;
     let device_pin = read_device_pin(device_pin.as_deref())?;
 
-    data_dir::prepare(&config.member.dir).map_err(data_dir_error)?;
+    data_dir::prepare(&config.member.dir)?;
     let is_member = data_dir::check_vacant(&config.member.dir).is_err();
     // The store's lock keeps the member from using the token.
     let _store = if is_member { Some(open_member_storage(config).await?) } else { None };
@@ -81,7 +82,7 @@ pub async fn run(config: &Config, options: &SealPin) -> Result<CommandOutput> {
         }
     };
     let sealed = key.seal(device_pin, &MemberSecrets { pin, domain_secret })?;
-    data_dir::prepare(&dir).map_err(data_dir_error)?;
+    data_dir::prepare(&dir)?;
     if database.is_some() {
         set_aside(&key.file()).map_err(io_error)?;
     }
@@ -106,7 +107,7 @@ fn check_sealed_pin(config: &Config, pin: &str) -> Result<()> {
             "if this command was interrupted, the old PINs still hold: add --token-so-pin-file. If token.sql was put back, \
              rename its sealed-pin.old-N to sealed-pin",
         ),
-        error => start_error(error.into()),
+        error => StartError::from(error).into(),
     })
 }
 
@@ -122,9 +123,7 @@ fn set_aside(file: &Path) -> std::io::Result<()> {
 }
 
 fn random_pin() -> Result<Pin> {
-    let mut bytes = Zeroizing::new([0; 32]);
-    fill_random(&mut *bytes)?;
-    Ok(Pin::new(data_encoding::HEXLOWER.encode(&*bytes)))
+    Ok(Pin::new(random_hex(PIN_BYTES)?.to_string()))
 }
 
 /// The database of a new token with this PIN or, with `so_pin`, of a copy of the token in `dir`. The security
@@ -142,7 +141,7 @@ fn prepare_database(
             "the token refuses the security officer's PIN. Nothing was changed",
             "correct --token-so-pin-file, or omit it if the PIN is already sealed",
         ),
-        error => start_error(error.into()),
+        error => StartError::from(error).into(),
     };
     let memory = TemporaryPath::directory_in(MEMORY_DIR.as_ref()).map_err(io_error)?;
     let copy = memory.path().join("token");

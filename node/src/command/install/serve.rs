@@ -3,7 +3,8 @@
 use crate::command::prelude::*;
 use crate::serve::exit_pipe::ExitSender;
 use crate::serve::supervisor;
-use crate::{engine, process, serve};
+use crate::{process, serve};
+use keyraft_engine::member::try_token;
 use std::time::Duration;
 
 /// A process that has to restart is killed if it has not ended after this time.
@@ -39,7 +40,8 @@ impl Action for Serve {
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         if self.try_token {
             let config = global.load_member_config()?;
-            return runtime(true)?.block_on(engine::try_token(&config)).map(|()| CommandOutput::default());
+            runtime(true)?.block_on(try_token(&config.member_config()?))?;
+            return Ok(CommandOutput::default());
         }
         let Some(parent) = self.supervised else {
             std::process::exit(supervise(global, self.end_with_parent)?.into())

@@ -2,8 +2,9 @@
 //! survivor.
 
 use crate::command::prelude::*;
-use crate::engine::{self, RecoveryCheck};
+use crate::engine::open_member_storage;
 use keyraft_core::bounded_read;
+use keyraft_engine::member::{RecoveryCheck, RecoveryPlan};
 use std::io::BufRead;
 
 /// Continue with this member alone, after a majority of the members is permanently lost. The
@@ -31,7 +32,8 @@ impl Action for ForceQuorum {
 }
 
 async fn force(config: &Config, is_confirmed: bool) -> Result<CommandOutput> {
-    let survivor = engine::examine_survivor(config).await?;
+    let (storage, member) = (open_member_storage(config).await?, config.member_config()?);
+    let survivor = RecoveryPlan::examine(&member, storage.log, storage.store).await?;
     let check = survivor.check().clone();
     if is_confirmed {
         eprint!("{check}");
@@ -39,7 +41,7 @@ async fn force(config: &Config, is_confirmed: bool) -> Result<CommandOutput> {
         eprint!("If you continue, {check}");
         confirm_group(&check.group.to_string(), std::io::stdin().lock())?;
     }
-    let result = engine::force_new_cluster(survivor, config).await?;
+    let result = survivor.force_new_cluster(&member).await?;
     let text = format!(
         "{} is now the only member of group {} (epoch {}). Start it with 'keyraft serve'. To use the other \
          machines again, empty their data directories and let them join with new invitations",

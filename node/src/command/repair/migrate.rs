@@ -1,7 +1,6 @@
 //! `migrate`: converts the data directory of a stopped member of commit b75852a.
 
 use crate::command::prelude::*;
-use crate::engine::errors::migrate_error;
 use keyraft_migrate::{Migration, OtherMember, Summary};
 
 /// Convert the data directory of a build from before 0.1.0 (commit b75852a). The member must be stopped
@@ -54,7 +53,7 @@ impl Action for Migrate {
              term, then index, run 'keyraft migrate --discard-other-members'. See docs/reference/compatibility.md",
             ));
         }
-        runtime(true)?.block_on(migration.run(&config.member_config()?)).map_err(migrate_error)?;
+        runtime(true)?.block_on(migration.run(&config.member_config()?))?;
         let text = format!("{contents}\n{} was migrated: start it with 'keyraft serve'", summary.member);
         Ok(CommandOutput::new(text, Migrated::new(&summary, true)))
     }
@@ -62,7 +61,7 @@ impl Action for Migrate {
 
 /// Reads and locks the data directory, if it needs a migration.
 pub(crate) fn examine_migration(config: &Config) -> Result<Option<Migration>> {
-    Migration::examine(&config.member.dir).map_err(migrate_error)
+    Ok(Migration::examine(&config.member.dir)?)
 }
 
 fn describe(summary: &Summary) -> String {

@@ -4,16 +4,15 @@
 use super::force_quorum::NewEpoch;
 use super::migrate::examine_migration;
 use crate::command::diagnose::check::show_findings;
-use crate::command::install::new_member::{
-    CreateToken, created_member_output, new_token_so_pin, so_pin_source,
-};
+use crate::command::install::new_member::{CreateToken, create_token, created_member_output};
 use crate::command::prelude::*;
 use crate::engine;
 use crate::recovery_key::read_private;
 use crate::secret::SecretPurpose;
 use clap::builder::Resettable;
-use keyraft_engine::member::RecoveryPlan;
-use keyraft_engine::member::old_data_dir;
+use keyraft::operations::ensure::{Ensured, existing_member};
+use keyraft_engine::member::{self, MemberConfig, RecoveryPlan, StartError, old_data_dir};
+use keyraft_token::{Pin, TokenError};
 use tokio::runtime::Runtime;
 
 /// Use this member's token again after it was repaired or replaced
@@ -66,7 +65,7 @@ impl Action for Recover {
         let runtime = runtime(true)?;
         // A migration needs the PIN, so the token is unlocked first.
         if !self.token.create_token
-            && so_pin_source(&self.token).is_some()
+            && self.token.so_pin_source().is_some()
             && old_data_dir::identity(&config.member.dir).is_some()
             && let Some(_locked) = examine_migration(&config)?
         {
@@ -77,17 +76,19 @@ impl Action for Recover {
         // If the member is starting, or its supervisor is waiting, no other process may use its token.
         let storage = runtime.block_on(engine::open_member_storage(&config))?;
         let is_unlocked = prepare_token(&config, &self.token, &runtime)?;
+        let settings = config.member_config()?;
         // A token that has kept its keys needs no other member.
-        let created = if is_unlocked && runtime.block_on(engine::check(&config))?.errors.is_empty() {
-            engine::existing_member(&config)?
+        let joined = if is_unlocked && runtime.block_on(member::check(&settings)).errors.is_empty() {
+            None
         } else {
-            runtime.block_on(engine::recover(&config, storage))?
+            Some(runtime.block_on(member::rejoin_with_new_token(&settings, storage.log, storage.store))?)
         };
+        let created = Ensured { joined, ..existing_member(&settings.dir)? };
         let text = format!(
             "{} of group {} can use its token again: start it with 'keyraft serve'",
             created.member, created.group
         );
-        Ok(created_member_output(text, &created))
+        Ok(created_member_output(text, &created, true))
     }
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
@@ -126,11 +127,11 @@ impl Action for ForceRestore {
         let runtime = runtime(true)?;
         let key = read_private(&self.recovery_key)?;
         let storage = runtime.block_on(engine::open_member_storage(&config))?;
-        let restore = runtime
-            .block_on(engine::examine_restore(&config, key, self.discard_other_members, storage))?
-            .accepting(self.accept_token.as_slice());
+        let (settings, discards) = (config.member_config()?, self.discard_other_members);
+        let restore = RecoveryPlan::examine_restore(&settings, key, discards, storage.log, storage.store);
+        let restore = runtime.block_on(restore)?.accepting(self.accept_token.as_slice());
         prepare_token(&config, &self.repair.token, &runtime)?;
-        runtime.block_on(finish(&config, restore))
+        runtime.block_on(finish(&settings, restore))
     }
 }
 
@@ -141,7 +142,7 @@ fn check_running_recovery(options: &Recover) -> Result<()> {
             "--create-token creates a new token, but the member is still running with its old one",
             "stop the member, then run this command again. To continue with the old token, omit --create-token",
         )
-    } else if so_pin_source(&options.token).is_some() {
+    } else if options.token.so_pin_source().is_some() {
         (
             "the security officer's PIN unlocks a token, but the member is still running with it",
             "stop the member, then run this command again",
@@ -154,16 +155,24 @@ fn check_running_recovery(options: &Recover) -> Result<()> {
 
 /// Creates or unlocks the token, if the options ask for that. True if an existing token accepts the PIN now.
 fn prepare_token(config: &Config, options: &CreateToken, runtime: &Runtime) -> Result<bool> {
-    if let Some(so_pin) = new_token_so_pin(options)? {
-        return engine::replace_token(config, &so_pin).map(|()| false);
+    if let Some(so_pin) = options.read_so_pin()? {
+        return create_token(config, &so_pin, true).map(|()| false);
     }
-    let Some(source) = so_pin_source(options) else { return Ok(false) };
-    runtime.block_on(engine::unlock_token(config, &source.read(SecretPurpose::NewTokenSoPin)?)).map(|()| true)
+    let Some(source) = options.so_pin_source() else { return Ok(false) };
+    let so_pin = Pin::new(source.read(SecretPurpose::NewTokenSoPin)?.to_string());
+    runtime.block_on(member::unlock_token(&config.member_config()?, so_pin)).map(|()| true).map_err(|error| {
+        let is_so_pin = matches!(
+            error,
+            StartError::Token(TokenError::WrongPin | TokenError::PinLocked) | StartError::PinRefusedBefore(_)
+        );
+        let help = if is_so_pin { "this concerns the PIN of the token's security officer" } else { "" };
+        CommandError { help: help.into(), ..error.into() }
+    })
 }
 
 /// Imports the keys into the configured token, and prints the next steps.
-pub(crate) async fn finish(config: &Config, restore: RecoveryPlan) -> Result<CommandOutput> {
-    let result = engine::force_new_cluster(restore, config).await?;
+async fn finish(settings: &MemberConfig, restore: RecoveryPlan) -> Result<CommandOutput> {
+    let result = restore.force_new_cluster(settings).await?;
     for warning in &result.warnings {
         eprintln!("warning: {warning}");
     }
