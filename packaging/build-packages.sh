@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the files that docs/reference/packages.md lists. `make packages` runs it.
+# Builds the files that docs/reference/setup.md lists. `make packages` runs it.
 #
 #   packaging/build-packages.sh BINARIES OUT
 #

@@ -4,7 +4,7 @@
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 tools=$target/tools
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
-# The oldest versions that docs/reference/packages.md promises.
+# The oldest versions that docs/reference/setup.md promises.
 module_glibc=2.17
 program_glibc=2.28
 

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 const MIB: f64 = (1 << 20) as f64;
-/// The bound in docs/reference/disk.md: a multiple of the live data, and a constant.
+/// The bound in docs/how-to/operate.md: a multiple of the live data, and a constant.
 const DISK_USE_FACTOR: u64 = 3;
 const DISK_USE_BASE_BYTES: u64 = 192 << 20;
 const CALLERS: usize = 8;

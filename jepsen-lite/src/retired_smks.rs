@@ -1,4 +1,4 @@
-//! When a session key of a locked group may be lost (docs/reference/locked-groups.md). A rotation of the locked SMK leaves an
+//! When a session key of a locked group may be lost (docs/how-to/locked-groups.md). A rotation of the locked SMK leaves an
 //! idle key under the old one, which each member keeps only until it restarts.
 
 use crate::edn::Value;

@@ -11,15 +11,19 @@ block() {
 }
 
 replacement() {
-    block how-to/replace-member.md '## Replace a dead member' "$1"
+    block how-to/recover.md '## Replace a dead member' "$1"
+}
+
+move_old_member_away() {
+    on "$1" "$(block how-to/recover.md '### Use the old machine again' 1)"
 }
 
 join_c_again() {
-    on c "$(block how-to/replace-member.md '## Use the old machine again' 1)"
+    move_old_member_away c
     on a "$(replacement 3)"
     eventually has_members_in_sync c "$1"
     sign c
-    on c "$(block how-to/replace-member.md "## Delete the old member's files" 1)"
+    on c "$(block how-to/recover.md "### Delete the old member's files" 1)"
 }
 
 manual_replaces_a_dead_member() {
@@ -31,11 +35,11 @@ manual_replaces_a_dead_member() {
 }
 
 manual_restores_a_backup() {
-    local number
     on b systemctl stop keyraft
     on c systemctl stop keyraft
     on a install -m 600 /etc/keyraft/user-pin user-pin
-    for number in 1 2; do on a "$(block how-to/restore-group.md '## Restore with the packages' $number)"; done
+    move_old_member_away a
+    on a "$(block how-to/recover.md '## Restore the group from a backup' 1)"
     eventually sign a
     on a test ! -e /etc/keyraft/restored/client-b-m2
     on a keyraft client resume --all

@@ -14,7 +14,7 @@ def blocks(page, heading, language):
     return "".join(map(textwrap.dedent, found))
 
 
-def follow(heading, page="kubernetes"):
-    script = Path(__file__).with_suffix(".sh").read_text() + blocks(f"how-to/{page}", heading, "sh")
+def follow(heading):
+    script = Path(__file__).with_suffix(".sh").read_text() + blocks("how-to/kubernetes", heading, "sh")
     Path("steps.sh").write_text(script)
     return run("env", f"CHART={CHART}", "bash", "-euo", "pipefail", "steps.sh")

@@ -129,7 +129,7 @@ def test_rolling_restart_replaces_the_join_secret_without_a_failed_call(release)
 def test_lost_volume_is_replaced_without_a_failed_call(release):
     members = release.members()
     with release.load():
-        follow("One volume is lost", "kubernetes-recover")
+        follow("One volume is lost")
         release.expect_group(3)
     assert [name for name, _ in release.members().items() - members.items()] == ["keyraft-0"]
 
@@ -256,7 +256,7 @@ def test_group_survives_an_uninstall(release):
 
 def test_lost_majority_is_recovered(release):
     release.lose_quorum_of_volumes("keyraft-0", "keyraft-2")
-    follow("Most volumes are lost", "kubernetes-recover")
+    follow("Most volumes are lost")
     release.expect_group(3)
 
 
@@ -271,7 +271,7 @@ def test_backup_is_restored_without_the_private_key_in_the_cluster(release, back
     assert "has had a group" in refusal("helm", "install", "keyraft", CHART, "--values=-", stdin=values)
     run("helm", "install", "keyraft", CHART, "--no-hooks", "--values=-", "--set=createGroup=false", stdin=values)
     release.expect_no_new_group()
-    follow("All volumes are lost", "kubernetes-recover")
+    follow("All volumes are lost")
     release.expect_group(3)
     run("kubectl", "delete", "secret", "web-keyraft")
     run("kubectl", "create", "secret", "generic", "web-keyraft", "--from-file=restored/client-web")

@@ -109,6 +109,9 @@ def test_running_api_server_follows_a_rotation_and_old_secrets_stay(cluster):
     assert old in cluster.stored("secrets", "secret-0")
     run("kubectl", "replace", "--filename=-", stdin=json.dumps(cluster.get("secrets/secret-0")))
     assert new in cluster.stored("secrets", "secret-0")
+    count = blocks("how-to/kubernetes-secrets", "Rotate the key", "sh").splitlines()[-1]
+    versions = run("env", f"ETCDCTL_ENDPOINTS={ETCD}", "sh", "-ec", count).encode()
+    assert old in versions and new in versions
 
 
 @pytest.mark.parametrize("member", MEMBERS)

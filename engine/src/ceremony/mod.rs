@@ -1,4 +1,4 @@
-//! The ceremonies that hand on the locked SMK (docs/how-to/ceremonies.md). No member can give it to another token, so
+//! The ceremonies that hand on the locked SMK (docs/how-to/locked-groups.md). No member can give it to another token, so
 //! the holder of the recovery key does.
 //!
 //! 1. The primary records the ceremony in the log, and each *receiver's* token generates a transport key (`part`). The

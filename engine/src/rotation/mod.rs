@@ -1,6 +1,6 @@
 //! Replaces the storage master key (SMK) and the envelope key with a new *generation*. A removed member knows the
 //! current SMK and may obtain the log. A member that is away must catch up without an operator, and applications must
-//! not notice anything. docs/reference/rotation.md has the operator's view.
+//! not notice anything. docs/how-to/operate.md has the operator's view.
 //!
 //! # Steps
 //!

@@ -12,7 +12,7 @@
 //! would refuse it. The token is not touched for an envelope that stays damaged, and a wrong copy is destroyed only
 //! after the right one was imported.
 //!
-//! What cannot be repaired stays a finding, with advice, and is tried again. docs/reference/scrub.md has the operator's
+//! What cannot be repaired stays a finding, with advice, and is tried again. docs/how-to/operate.md has the operator's
 //! view.
 
 mod envelopes; // verifies and repairs envelopes and the token's copies

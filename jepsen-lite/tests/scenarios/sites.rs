@@ -1,7 +1,7 @@
 //! Which site serves an application, while members and links are lost.
 
 #[path = "../../../tests/tests/group/sites/table.rs"]
-mod table; // reads the table in docs/concepts/sites.md
+mod table; // reads the table in docs/how-to/sites.md
 
 use crate::harness::*;
 use keyraft_client::balance::{Clusters, Ranking};
@@ -52,7 +52,7 @@ fn address_of(site: usize) -> IpAddr {
     IpAddr::from([192, 0, 2, 1 + site as u8])
 }
 
-/// Sets up the installation of docs/concepts/sites.md, and starts the application in the first site.
+/// Sets up the installation of docs/how-to/sites.md, and starts the application in the first site.
 fn install(group: &mut Group, key: ObjectId) -> Application {
     group.set_role(STANDBY, ServingRole::Standby);
     for site in 0..2 {

@@ -173,7 +173,7 @@ pub(super) fn outdated_secrets(
         if is_error {
             return Err(CommandError::refused(
                 what,
-                "nothing was changed. See docs/how-to/cloning-domains.md",
+                "nothing was changed. See 'Cloning domains' in docs/how-to/operate.md",
             ));
         }
         eprintln!("warning: {what}");

@@ -140,7 +140,8 @@ rmdir offline-tmp";
 
 #[test]
 fn ceremonies_of_the_page_work_on_softhsm() {
-    let page = std::fs::read_to_string(project().join("docs/how-to/ceremonies.md")).expect("reads the page");
+    let page =
+        std::fs::read_to_string(project().join("docs/how-to/locked-groups.md")).expect("reads the page");
     let blocks = commands(&page).map(|block| match block.starts_with("# offline") {
         true => format!("TMPDIR=$PWD/offline-tmp $OFFLINE bash -ec '{}'\n", block.replace('\'', r"'\''")),
         false => block,

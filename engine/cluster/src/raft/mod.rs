@@ -53,7 +53,7 @@
 //! of objects if that is more. A start replays at most that many. Entries can be large, so one is also due by bytes
 //! (`disk_budget`): when the log and the deleted objects reach 32 MiB, or a quarter of the live data if that is more, or
 //! an eighth of the space that is left if that is less. The log then keeps a quarter of this limit. Writes wait, and are
-//! then repeated, while the log has twice the limit. This gives the bound in docs/reference/disk.md: the envelopes take
+//! then repeated, while the log has twice the limit. This gives the bound in docs/how-to/operate.md: the envelopes take
 //! twice the live data, the log and the envelopes that it has replaced each take twice the limit, and 64 MiB are for the
 //! reserve and the copy of one file.
 //!

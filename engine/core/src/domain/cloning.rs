@@ -1,4 +1,4 @@
-//! Replication without a shared SMK: each key is wrapped under an object key of its own (docs/reference/cloning.md).
+//! Replication without a shared SMK: each key is wrapped under an object key of its own (docs/reference/tokens.md).
 
 use std::collections::BTreeMap;
 use std::fmt;

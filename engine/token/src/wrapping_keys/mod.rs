@@ -15,7 +15,7 @@
 //! # Groups that clone
 //!
 //! In some groups the tokens must not share an SMK, and their keys have to be as durable as any others.
-//! docs/reference/cloning.md lists the costs.
+//! docs/reference/tokens.md lists the costs.
 //!
 //! - **Ephemeral-static ECDH in the tokens**, with the result in the object's envelope. The alternative, a live
 //!   exchange between two tokens, would have forward secrecy. But a key would then exist only in tokens, and a member
@@ -31,7 +31,7 @@
 //!
 //! In an ordinary group, every token can give the SMK to a new member. So anyone who has a token's PIN can make the
 //! token give out the SMK too. A locked group prevents this for a second SMK, the *locked SMK*.
-//! docs/reference/locked-groups.md has the exact promise.
+//! docs/how-to/locked-groups.md has the exact promise.
 //!
 //! - **The locked SMK restricts the keys that it unwraps.** Its CKA_UNWRAP_TEMPLATE makes each key sensitive, not
 //!   extractable, not modifiable, and unable to derive. The locked SMK allows only AES key wrap, because CBC's padding

@@ -194,9 +194,9 @@ mod tests {
     #[test]
     fn markdown_is_converted_and_escaped() {
         assert_eq!(
-            html("Run `a <b>` (KR1001, KR13xx). See [Sites](../how-to/sites.md) & [Scrub](scrub.md)."),
+            html("Run `a <b>` (KR1001, KR13xx). See [Sites](../how-to/sites.md) & [Setup](setup.md)."),
             "Run <code>a &lt;b&gt;</code> (<a href=\"KR1001\">KR1001</a>, KR13xx). See Sites (docs/how-to/sites.md) \
-             &amp; Scrub (docs/reference/scrub.md)."
+             &amp; Setup (docs/reference/setup.md)."
         );
     }
 }

@@ -118,7 +118,7 @@ pub async fn file_and_recovery_key_restore_every_key_in_a_new_group() {
     check_usable(&new.members[0].socket, &keys[keys.len() - 1], first, &[first]).await;
     let took = Clock.now() - start;
     println!("restore of {} keys: {took:?}", keys.len());
-    // `make soak` checks what docs/how-to/restore-group.md promises for 10,000 keys.
+    // `make soak` checks what docs/how-to/recover.md promises for 10,000 keys.
     assert!(std::env::var_os("KEYRAFT_BACKUP_KEYS").is_none() || took.as_secs() < 120);
     assert_eq!(list(&new.members[0].socket).await, rows);
     assert_eq!(encrypted(&new, &keys[0]).await, ciphertext, "the restored key differs");

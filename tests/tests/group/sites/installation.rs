@@ -1,4 +1,4 @@
-//! The installation that docs/concepts/sites.md describes, and its faults.
+//! The installation that docs/how-to/sites.md describes, and its faults.
 
 use super::table::{Links, SITES};
 use keyraft_core::clock::Clock;

@@ -1,5 +1,5 @@
 //! Two sites of three members and a standby member at a third place, with delay between them. Applications sign over
-//! every way to reach the group, while it goes through the states of the table in docs/concepts/sites.md.
+//! every way to reach the group, while it goes through the states of the table in docs/how-to/sites.md.
 
 mod installation; // the members, their network and their applications
 mod table; // reads the table

@@ -1,4 +1,4 @@
-//! The table in docs/concepts/sites.md that says what two sites do in each state.
+//! The table in docs/how-to/sites.md that says what two sites do in each state.
 
 /// The names of the sites, and the indexes of their members.
 pub const SITES: [(&str, [usize; 3]); 2] = [("paris", [0, 1, 2]), ("berlin", [3, 4, 5])];
@@ -44,10 +44,10 @@ pub enum Serving {
 pub fn read(service_mode: &str, isolated_service: &str) -> Vec<Row> {
     let column = 2 * usize::from(service_mode == "active-passive") + usize::from(isolated_service == "fence");
     let lines =
-        include_str!("../../../../docs/concepts/sites.md").lines().skip_while(|line| *line != HEADER).skip(2);
+        include_str!("../../../../docs/how-to/sites.md").lines().skip_while(|line| *line != HEADER).skip(2);
     let rows: Vec<Row> =
         lines.take_while(|line| line.starts_with('|')).map(|line| row(line, column)).collect();
-    assert!(rows.len() > 5, "docs/concepts/sites.md lacks the table {HEADER}");
+    assert!(rows.len() > 5, "docs/how-to/sites.md lacks the table {HEADER}");
     rows
 }
 
