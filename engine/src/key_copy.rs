@@ -6,7 +6,7 @@
 //! wraps the key for that key alone. The target then treats it like a new key of its own, with a new id, so the copy is
 //! replicated, and passes the same checks of names and key types.
 //!
-//! A locked key cannot leave its tokens this way. `locked` has its copy, which needs a ceremony.
+//! A locked key cannot leave its tokens this way. Its copy needs a ceremony.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -4,7 +4,7 @@
 //! attempt is given up when another member becomes the leader, because a primary that hangs would never answer.
 //! Repeating it is safe, because a change has a request id, and the state returns its first result.
 //!
-//! A request may itself be what crashes the members that execute it. So `losses` counts the members that were lost
+//! A request may itself be what crashes the members that execute it. So [`Losses`] counts the members that were lost
 //! under it, and no third one gets it. A member that was silent before is not asked, or it would count as such a loss.
 
 use std::sync::Arc;

@@ -4,8 +4,8 @@
 //! quorum, asks the other members only for what they alone know, and names those that stay silent instead of failing.
 //!
 //! `status` has the facts from which the caller judges the group. `check` looks for what is wrong at this member, and
-//! says what helps. `operation_log` keeps the recent requests for `explain` and the metrics. `conflicts` and `restores`
-//! look for what Raft cannot notice: members with another history, and former members that still run.
+//! says what helps. `operation_log` keeps the recent requests for `explain` and the metrics. `conflicts`
+//! looks for what Raft cannot notice: members with another history, and former members that still run.
 
 mod check; // what a running member finds wrong
 mod conflicts; // conflicts of histories, and what is left of a restore

@@ -5,11 +5,10 @@
 //! request may wait briefly for a generation.
 //!
 //! Some records of the state say who receives keys: the recovery keys, the recipients of cloned keys, and the locked
-//! SMK. Write access to a store must not be enough to add a receiver, so `generations` verifies their MACs before they
-//! are used.
+//! SMK. Write access to a store must not be enough to add a receiver, so their MACs are verified before they are used.
 //!
-//! The pure files decide which members can hold a key and in which form it reaches them (`exclusions`), and what
-//! follows from that for the loss of a member (`dependencies`).
+//! `dependencies` is pure. It decides which members can hold a key and in which form it reaches them, and what follows
+//! from that for the loss of a member.
 
 mod dependencies; // keys and mechanisms that only some members have
 mod lock_status; // whether a locked group keeps its promise (pure)

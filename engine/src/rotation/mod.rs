@@ -6,7 +6,7 @@
 //!
 //! 1. The primary generates the next generation, and commits it (`install`).
 //! 2. Every member imports its copy, and confirms that (`local_keys`).
-//! 3. Once the members that serve can read the new generation, the primary rewraps the objects (`rewrap`).
+//! 3. Once the members that serve can read the new generation, the primary rewraps the objects.
 //! 4. The primary retires a generation that nothing needs, and the members destroy it.
 //!
 //! Every step follows from the replicated state, so a member or a new primary continues after a crash without knowing

@@ -4,13 +4,13 @@
 //!
 //! A member does not serve while its token fails, while it is out of sync, or while it is a copy or has another
 //! history. After a start it waits for a quorum to confirm its state, but only for a grace period, because it may be
-//! the last survivor. Three further rules have files of their own:
+//! the last survivor. There are three further rules:
 //!
-//! - `lease_task`: in a group with fencing, it needs a lease from the primary. That is checked before and after each
+//! - In a group with fencing, it needs a lease from the primary. That is checked before and after each
 //!   use.
-//! - `eviction`: a member that was removed while it was away never receives that entry. It tells this from isolation
+//! - A member that was removed while it was away never receives that entry. It tells this from isolation
 //!   because it reaches the others, and most of them refuse it.
-//! - `standby`: a standby member serves only while no active one does.
+//! - A standby member serves only while no active one does (`standby`).
 //!
 //! Each refusal has a kind of error that sends the caller to another member.
 

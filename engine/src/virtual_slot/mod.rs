@@ -7,8 +7,8 @@
 //! which travels in the envelope. A token holds only the key, with the usages and the protection of its record.
 //!
 //! Searches and reads never reach a token. [`index`] answers a search from hashes of the attributes, and [`visible`]
-//! takes out of a record what must not be read. [`inputs`] checks lengths before a token sees them, and [`mechanisms`]
-//! lists what the slot offers.
+//! takes out of a record what must not be read. [`mechanisms`] lists what the slot offers, and checks lengths before
+//! a token sees them.
 //!
 //! Two things that a token would keep for an application must survive the loss of any member, and are too frequent for
 //! the log: its login and its session objects. The application keeps both, in forms that every member can check: a

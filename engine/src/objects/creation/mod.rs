@@ -2,7 +2,7 @@
 //!
 //! 1. [`plan`] checks the request, and turns it into an [`ObjectSource`].
 //! 2. This file has the token make the key, and wrap it. The token keeps nothing, so a failure leaves nothing behind.
-//! 3. [`replication`] commits the wrapped key to the log. A session object is encrypted and returned to the module
+//! 3. It commits the wrapped key to the log. A session object is encrypted and returned to the module
 //!    instead.
 
 pub(super) mod plan; // checks requests and templates
