@@ -1,18 +1,14 @@
 //! Applies a command: dispatches it to the code for its kind, and checks what is common to all.
 
 use super::{
-    Author, Authorship, Command, CommandResult, Effects, LeaveReason, PinChange, Refusal, Rejection,
-    RequestContext, RequestState, State,
+    Applied, Author, Authorship, Command, CommandResult, Effects, PinChange, Rejection, RequestContext,
+    RequestState, State, malformed,
 };
 use crate::objects::writer::ObjectWriter;
 use crate::values::DataBefore;
 use keyraft_core::domain::{
     ClientRole, GroupOption, KeyIssuer, LogIndex, OperatorRole, PartitionId, Principal,
 };
-use keyraft_core::limits::TEXT_MAX_BYTES;
-
-/// The result of applying a command: its effects, or a rejection that changed nothing.
-pub(super) type Applied = Result<Effects, Rejection>;
 
 pub(super) fn apply(state: &mut State, index: LogIndex, command: Command) -> Effects {
     // A replay after an incomplete write, or after a checkpoint that is ahead of the log. The entry was
@@ -182,41 +178,5 @@ impl State {
             other => self.options.set(other),
         }
         Ok(Effects { group_data_changed: true, ..Effects::default() })
-    }
-}
-
-/// Shortens a reason to its limit: a token's long error message must not prevent the finalization that
-/// contains it.
-pub(super) fn truncate(mut text: String) -> String {
-    text.truncate(text.floor_char_boundary(TEXT_MAX_BYTES));
-    text
-}
-
-pub(super) fn truncate_refusal(refusal: Refusal) -> Refusal {
-    Refusal { reason: truncate(refusal.reason), ..refusal }
-}
-
-pub(super) fn truncate_reason(reason: LeaveReason) -> LeaveReason {
-    match reason {
-        LeaveReason::TokenFailed(text) => LeaveReason::TokenFailed(truncate(text)),
-        other => other,
-    }
-}
-
-pub(super) fn malformed(reason: &str) -> Rejection {
-    Rejection::Malformed(reason.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_reasons_are_truncated_at_a_character_boundary() {
-        assert_eq!(truncate("short".into()), "short");
-        let long = truncate("é".repeat(TEXT_MAX_BYTES));
-        assert_eq!(long.len(), TEXT_MAX_BYTES);
-        let unaligned = truncate(format!("x{}", "é".repeat(TEXT_MAX_BYTES)));
-        assert_eq!(unaligned.len(), TEXT_MAX_BYTES - 1);
     }
 }

@@ -81,7 +81,7 @@ use keyraft_core::domain::{
     ClusterEpoch, ContentKey, Envelope, Generation, GroupId, InviteId, KeyAlgorithm, LeaveReason, LogIndex,
     MemberId, MemberInfo, ObjectClass, ObjectId, Options, Places, RejoinAttempts, RequestId, ServingRole,
 };
-use keyraft_core::limits::PRIORITY_DEFAULT;
+use keyraft_core::limits::{PRIORITY_DEFAULT, TEXT_MAX_BYTES};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -251,6 +251,9 @@ pub struct Effects {
     /// True if the member list, the options, the invitations, the SMKs or [`Access`] changed.
     pub group_data_changed: bool,
 }
+
+/// The result of applying a command: its effects, or a rejection that changed nothing.
+type Applied = Result<Effects, Rejection>;
 
 impl State {
     /// Applies a committed command. The same state and command give the same result on every member. An index
@@ -460,4 +463,26 @@ impl State {
         self.objects.get(&content.object).is_some_and(|object| object.content == content)
             || self.deleted.kept(content.object).is_some_and(|kept| kept.content == content)
     }
+}
+
+/// Shortens a reason to its limit: a token's long error message must not prevent the finalization that
+/// contains it.
+fn truncate(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(TEXT_MAX_BYTES));
+    text
+}
+
+fn truncate_refusal(refusal: Refusal) -> Refusal {
+    Refusal { reason: truncate(refusal.reason), ..refusal }
+}
+
+fn truncate_reason(reason: LeaveReason) -> LeaveReason {
+    match reason {
+        LeaveReason::TokenFailed(text) => LeaveReason::TokenFailed(truncate(text)),
+        other => other,
+    }
+}
+
+fn malformed(reason: &str) -> Rejection {
+    Rejection::Malformed(reason.into())
 }

@@ -3,8 +3,7 @@
 //! Only envelopes contain labels, so the primary names them in an entry of its own, before the entry that deletes, moves
 //! or renames the keys. If that change then fails, the record does no harm: it counts only while no key has the label.
 
-use crate::apply::{Applied, malformed};
-use crate::{Author, Effects, State, shared};
+use crate::{Applied, Author, Effects, State, malformed, shared};
 use imbl::OrdMap;
 use keyraft_core::domain::{
     Feature, Fingerprint, LabelDigest, LogIndex, ObjectId, PartitionId, Retired, Revoked,

@@ -1,7 +1,6 @@
 //! Rotation of the group's CA. Each SMK generation has its own, because every member can decrypt the CA's key.
 
-use crate::apply::{Applied, malformed};
-use crate::{Authority, Effects, Rejection, State};
+use crate::{Applied, Authority, Effects, Rejection, State, malformed};
 use keyraft_core::domain::Generation;
 use keyraft_core::limits::CERTIFICATE_MAX_BYTES;
 

@@ -13,9 +13,8 @@ use keyraft_core::domain::{
 use keyraft_core::limits::CLIENT_SUBJECT_MAX_BYTES;
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{Applied, malformed};
 use crate::released::Rule;
-use crate::{Effects, ManagementRejection, Rejection, State, shared};
+use crate::{Applied, Effects, ManagementRejection, Rejection, State, malformed, shared};
 
 /// What the group knows about its clients beside their newest TLS keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

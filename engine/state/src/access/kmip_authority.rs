@@ -1,8 +1,7 @@
 //! The CA of the KMIP ports. KMIP clients never learn of a new CA, so a rotation only encrypts its key again.
 
-use crate::apply::{Applied, malformed};
 use crate::released::Rule;
-use crate::{Authority, Effects, State};
+use crate::{Applied, Authority, Effects, State, malformed};
 use keyraft_core::domain::Generation;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -3,8 +3,9 @@
 //! Invariants: every host configuration passes its check and names only current members. Every binding connects
 //! an existing application with an existing host configuration.
 
-use crate::apply::Applied;
-use crate::{CommandResult, Effects, ManagementRejection, Rejection, RequestContext, RequestState, State};
+use crate::{
+    Applied, CommandResult, Effects, ManagementRejection, Rejection, RequestContext, RequestState, State,
+};
 use keyraft_core::domain::{
     ApplicationName, Fingerprint, HostConfig, HostConfigEdit, HostConfigError, LogIndex, LoginMethod,
     ManagementChange, Name, Principal, Server,

@@ -1,8 +1,7 @@
 //! The operators with a certificate, and their roles.
 
-use crate::apply::{Applied, malformed};
 use crate::released::Rule;
-use crate::{Effects, ManagementRejection, Rejection, State};
+use crate::{Applied, Effects, ManagementRejection, Rejection, State, malformed};
 use keyraft_core::domain::{Feature, Fingerprint, Name, OperatorRole, OperatorScope, PartitionId, Principal};
 use keyraft_core::limits::REMOTE_OPERATORS_MAX;
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,7 @@
 //!
 //! Invariant: the version of an old PIN is one below that of the current PIN, and both have a hash.
 
-use crate::apply::Applied;
-use crate::{Effects, Pin, PinChange, Pins, Rejection, State};
+use crate::{Applied, Effects, Pin, PinChange, Pins, Rejection, State};
 use imbl::OrdMap;
 use keyraft_core::domain::{Generation, LogIndex, PartitionId, Principal, Role};
 use serde::{Deserialize, Serialize};

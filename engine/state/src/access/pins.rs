@@ -2,8 +2,7 @@
 //! so that neither a crash nor a change of the primary loses it. Each client has its own counter, so that
 //! no client can lock out another one.
 
-use crate::apply::{Applied, malformed};
-use crate::{CommandResult, Effects, Rejection};
+use crate::{Applied, CommandResult, Effects, Rejection, malformed};
 use imbl::OrdMap;
 use keyraft_core::domain::{Envelope, Generation, LogIndex, Principal, RequestId, Role};
 use keyraft_core::limits::{PIN_TRIES_MAX, TEXT_MAX_BYTES};

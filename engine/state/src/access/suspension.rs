@@ -113,7 +113,7 @@ impl State {
     /// Resumes one client, or with None all. Repeating that changes nothing.
     pub(crate) fn resume_clients(&mut self, client: Option<Principal>) -> Result<(), Rejection> {
         if client.as_ref().is_some_and(|client| Principal::parse_client(&client.0).as_ref() != Some(client)) {
-            return Err(crate::apply::malformed("a client is named uid:N or client:NAME"));
+            return Err(crate::malformed("a client is named uid:N or client:NAME"));
         }
         self.check_client(client.as_ref())?;
         let Suspension { applications, resumed_users, .. } = Arc::make_mut(&mut self.suspension);
@@ -122,9 +122,7 @@ impl State {
             (_, None, _) => (*applications, *resumed_users) = Default::default(),
             (_, Some(_), None) => {}
             (_, Some(_), Some(resumed)) if resumed.len() >= keyraft_core::limits::GRANTED_USERS_MAX => {
-                return Err(crate::apply::malformed(
-                    "too many users were resumed singly: resume all clients",
-                ));
+                return Err(crate::malformed("too many users were resumed singly: resume all clients"));
             }
             (_, Some(user), Some(resumed)) => _ = resumed.insert(user),
         }

@@ -24,8 +24,7 @@ use keyraft_core::mutant::{self, Mutant};
 use keyraft_core::{codec, limits};
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{Applied, malformed};
-use crate::{CommandResult, Effects, Rejection, State};
+use crate::{Applied, CommandResult, Effects, Rejection, State, malformed};
 
 /// Open requests of a group.
 const APPROVAL_REQUESTS_MAX: usize = 1024;

@@ -12,11 +12,10 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 
 use super::StepId;
-use crate::apply::malformed;
 use crate::command::FIRST_VERSION;
 use crate::{
     ApprovalRejection, Authorship, Command, DeletionKind, LockChange, ObjectChange, PinChange, Rejection,
-    RotationChange, State, ValueAction,
+    RotationChange, State, ValueAction, malformed,
 };
 
 /// Approval rules of a group.

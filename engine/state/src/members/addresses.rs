@@ -1,7 +1,6 @@
 //! The virtual addresses of the group. Their holders are not in the log: they follow from the primary's leases.
 
-use crate::apply::{Applied, malformed};
-use crate::{Access, Effects, Rejection, State};
+use crate::{Access, Applied, Effects, Rejection, State, malformed};
 use keyraft_core::domain::{AddressChange, VirtualAddress};
 use keyraft_core::limits::ADDRESSES_MAX;
 use std::net::SocketAddr;

@@ -10,8 +10,7 @@
 //!
 //! Invariant: `open` is empty exactly if `lacking` is, and each member in `lacking` is listed or in `removed`.
 
-use crate::apply::Applied;
-use crate::{Authorship, Command, Effects, ObjectChange, PinChange, Rejection, State, SyncState};
+use crate::{Applied, Authorship, Command, Effects, ObjectChange, PinChange, Rejection, State, SyncState};
 use keyraft_core::domain::{
     AbsentMachine, Feature, Fingerprint, JoinSecretCheck, LogIndex, MachineState, ManagementChange, MemberId,
     MemberInfo, Name, PartitionChange, PartitionId, Principal, Revocation, Role,
@@ -257,7 +256,7 @@ impl State {
         machine: MachineState,
     ) -> Result<(), Rejection> {
         if self.member(member).is_some() || self.is_future_member(member) {
-            return Err(crate::apply::malformed(&format!(
+            return Err(crate::malformed(&format!(
                 "{member} is no removed member: see 'keyraft member remove'"
             )));
         }

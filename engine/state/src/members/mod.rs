@@ -24,12 +24,11 @@ use keyraft_core::limits::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{Applied, malformed, truncate_reason};
 use crate::released::Rule;
 use crate::smk::cloning::check_smk;
 use crate::{
-    Bootstrap, CommandResult, Effects, Group, Invite, LeaveReason, Member, Rejection, RejoinAttempts,
-    ServingRole, State, SyncState,
+    Applied, Bootstrap, CommandResult, Effects, Group, Invite, LeaveReason, Member, Rejection,
+    RejoinAttempts, ServingRole, State, SyncState, malformed, truncate_reason,
 };
 
 /// Key types that a member may announce.

@@ -3,9 +3,8 @@
 //! `State::access` names only current members. `State::vacancies` has a complete copy of each host configuration and
 //! order with a vacant place. Only [`State::set_places`] writes them.
 
-use crate::apply::{Applied, malformed};
 use crate::released::Rule;
-use crate::{Access, Effects, Rejection, State, SyncState};
+use crate::{Access, Applied, Effects, Rejection, State, SyncState, malformed};
 use keyraft_core::domain::{MemberId, MemberInfo, Places};
 use keyraft_core::limits::{WEIGHT_DEFAULT, WEIGHT_MAX};
 use std::sync::Arc;

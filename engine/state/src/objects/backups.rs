@@ -1,8 +1,7 @@
 //! The last backup, the number of keys that are newer, and the objects that were restored from backups.
 
-use crate::apply::{Applied, malformed};
 use crate::released::Rule;
-use crate::{Effects, Phase, State, shared};
+use crate::{Applied, Effects, Phase, State, malformed, shared};
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ApplicationName, BackupPoint, LogIndex, ObjectId};

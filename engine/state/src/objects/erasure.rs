@@ -1,8 +1,7 @@
 //! The earlier versions of keys that have lost a permission. Each member erases them from its files, because the envelope of
 //! a key that was locked later still has that key under an SMK that tokens hand on.
 
-use crate::apply::malformed;
-use crate::{Rejection, State, shared};
+use crate::{Rejection, State, malformed, shared};
 use imbl::OrdMap;
 use keyraft_core::domain::{LogIndex, MemberId, ObjectId};
 use serde::{Deserialize, Serialize};

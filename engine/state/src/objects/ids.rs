@@ -1,8 +1,7 @@
 //! The ids of objects. An envelope is encrypted for the id of its object, so the primary needs the id before it proposes the
 //! entry. It reserves a block of ids in the log. Each is used at most once, so a handle never names another object.
 
-use crate::apply::{Applied, malformed};
-use crate::{CommandResult, Effects};
+use crate::{Applied, CommandResult, Effects, malformed};
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::domain::{MemberId, ObjectId};
 use keyraft_core::limits::{ID_BLOCK_COUNT, RESERVED_IDS_MAX};

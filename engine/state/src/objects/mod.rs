@@ -22,9 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use keyraft_core::domain::{LogIndex, MemberId, ObjectId, PartialKeys, RequestId, UnsupportedReason};
 use keyraft_core::limits::FINALIZATIONS_PER_ENTRY_MAX;
 
-use crate::apply::{Applied, malformed, truncate_refusal};
 use crate::{
-    CommandResult, Effects, Finalization, FinalizationResult, Object, Phase, Refusal, RequestState, State,
+    Applied, CommandResult, Effects, Finalization, FinalizationResult, Object, Phase, Refusal, RequestState,
+    State, malformed, truncate_refusal,
 };
 
 impl State {

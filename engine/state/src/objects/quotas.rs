@@ -3,8 +3,7 @@
 //!
 //! Invariant: a client's usage is the sum of the objects that it owns.
 
-use crate::apply::malformed;
-use crate::{NewObject, Rejection, shared};
+use crate::{NewObject, Rejection, malformed, shared};
 use imbl::OrdMap;
 use keyraft_core::domain::{ObjectId, Principal, QuotaUsage, Resource};
 use keyraft_core::limits::TEXT_MAX_BYTES;

@@ -1,11 +1,10 @@
 //! The changes of objects that a client asks for: creation, restore, a new version and deletion.
 
-use crate::apply::{Applied, malformed};
 use crate::command::FIRST_VERSION;
 use crate::released::Rule;
 use crate::{
-    Author, CommandResult, DeletionKind, Effects, NewObject, Object, ObjectChange, PartitionRejection, Phase,
-    Placement, Rejection, RequestContext, RequestState, State,
+    Applied, Author, CommandResult, DeletionKind, Effects, NewObject, Object, ObjectChange,
+    PartitionRejection, Phase, Placement, Rejection, RequestContext, RequestState, State, malformed,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{Envelope, LogIndex, ObjectId, PartialKeys, Tombstone, Version};

@@ -1,7 +1,6 @@
 //! Which client has which role in which partition.
 
-use crate::apply::malformed;
-use crate::{Rejection, shared};
+use crate::{Rejection, malformed, shared};
 use imbl::OrdMap;
 use keyraft_core::domain::{ClientRole, LogIndex, PartitionId, Principal};
 use keyraft_core::limits::GRANTED_USERS_MAX;

@@ -11,9 +11,8 @@ pub(crate) mod grants; // the roles of clients in partitions
 pub(crate) mod partition_rejection; // why a change in a partition is rejected
 pub(crate) mod recorded_uses; // whose uses the audit log records
 
-use crate::apply::malformed;
 use crate::released::Rule;
-use crate::{Author, Grants, NewObject, PartitionRejection, Phase, Rejection, State};
+use crate::{Author, Grants, NewObject, PartitionRejection, Phase, Rejection, State, malformed};
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::domain::{
     ClientRole, ContentKey, Feature, LogIndex, Name, ObjectId, PartitionChange, PartitionId,

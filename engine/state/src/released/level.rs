@@ -6,8 +6,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits::{APPLICATIONS_MAX, PIN_CLIENTS_MAX, QUOTA_CLIENTS_MAX};
 
-use crate::apply::Applied;
-use crate::{Command, Effects, Erasure, OperatorLimit, State};
+use crate::{Applied, Command, Effects, Erasure, OperatorLimit, State};
 
 /// The level of a state. Every log is applied to an empty state of the first level, because the level decides where the
 /// history's digests begin.

@@ -1,8 +1,7 @@
 //! Groups without an SMK. Invariant: every key of a generation is cloned for exactly the tokens that the generation
 //! lists. So a new token needs a new generation, and has all keys once they are rewrapped.
 
-use crate::apply::malformed;
-use crate::{Rejection, Smk, State};
+use crate::{Rejection, Smk, State, malformed};
 use keyraft_core::domain::{CloningKey, MemberId, Replication};
 use keyraft_core::limits::{MEMBERS_MAX, PUBLIC_KEY_MAX_BYTES};
 

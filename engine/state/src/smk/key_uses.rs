@@ -1,7 +1,6 @@
 //! The estimated encryptions of the current envelope key, and of the versions of key rings.
 
-use crate::apply::{Applied, malformed};
-use crate::{Effects, State};
+use crate::{Applied, Effects, State, malformed};
 use keyraft_core::domain::{LockedSmkId, ObjectId, UseCounts};
 use keyraft_core::limits::{COUNTED_VERSIONS_MAX, GCM_USES_MAX};
 use serde::{Deserialize, Serialize};

@@ -6,10 +6,10 @@
 #[cfg(test)]
 mod tests;
 
-use crate::apply::{Applied, malformed};
 use crate::smk::rotation::check_lengths;
 use crate::{
-    AnswerId, Ceremony, Effects, Installation, LockChange, LockRejection, Rejection, State, TaggedSmk,
+    AnswerId, Applied, Ceremony, Effects, Installation, LockChange, LockRejection, Rejection, State,
+    TaggedSmk, malformed,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{

@@ -3,9 +3,11 @@
 //! Invariants: all live generations are encrypted to the same recovery keys, so a rotation that never ends does not keep
 //! a former key necessary. Every change brings a new generation, so a former key opens nothing newer.
 
-use crate::apply::{Applied, malformed};
 use crate::smk::rotation::check_lengths;
-use crate::{AnswerId, Ceremony, Effects, Installation, LockRejection, Rejection, Smk, State, TaggedSmk};
+use crate::{
+    AnswerId, Applied, Ceremony, Effects, Installation, LockRejection, Rejection, Smk, State, TaggedSmk,
+    malformed,
+};
 use keyraft_core::domain::{
     CeremonyId, CeremonyPurpose, Fingerprint, Generation, LockedSmk, LogIndex, MemberId, Replication,
 };

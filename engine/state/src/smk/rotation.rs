@@ -6,9 +6,8 @@
 #[cfg(test)]
 pub(crate) mod tests;
 
-use crate::apply::{Applied, malformed};
 use crate::objects::writer::check_envelope;
-use crate::{Effects, Installation, MemberCopy, Rejection, RotationChange, Smk, State};
+use crate::{Applied, Effects, Installation, MemberCopy, Rejection, RotationChange, Smk, State, malformed};
 use imbl::OrdMap;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{

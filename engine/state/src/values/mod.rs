@@ -26,13 +26,12 @@ use keyraft_core::limits::{FIRST_REVISIONS, FORCED_GAP, VALUE_BUCKETS, WIDE_GAP_
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{Applied, malformed};
 use crate::command::FIRST_VERSION;
 use crate::objects::writer::ObjectWriter;
 use crate::released::Rule;
 use crate::{
-    Command, DeletionKind, Effects, FinalizationResult, NewObject, ObjectChange, Phase, Rejection,
-    RequestState, State, shared,
+    Applied, Command, DeletionKind, Effects, FinalizationResult, NewObject, ObjectChange, Phase, Rejection,
+    RequestState, State, malformed, shared,
 };
 
 /// A put or a delete, as the primary has decided it.
