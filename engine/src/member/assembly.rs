@@ -2,7 +2,7 @@
 
 use super::MemberConfig;
 use super::compat::store_upgrades;
-use super::group_size::store_group_size;
+use super::records::store_group_size;
 use crate::access::Access;
 use crate::addresses::Addresses;
 use crate::admission::{Admission, DomainStore};

@@ -4,8 +4,8 @@ use super::assembly::{Parts, assemble};
 use super::compat::unsupported_level;
 use super::unlock::unlock;
 use super::{
-    MemberConfig, Monitor, StartError, TokenProbe, check_member_name, check_same_epoch, conflict_file,
-    data_dir, member_info, open_token, setup_attempt, token_reopening,
+    MemberConfig, Monitor, StartError, TokenProbe, check_member_name, check_same_epoch, data_dir,
+    member_info, open_token, records, restarts, setup_attempt,
 };
 use crate::addresses::NoAddressHost;
 use crate::admission::DomainStore;
@@ -216,8 +216,8 @@ impl Engine {
         let keys = Arc::new(unlock(&token, &identity).await?);
         let local_changes = LocalChanges::open(&config.dir, identity.group, identity.member, keys.clone())?;
         let domains = DomainStore::open(&config.dir, config.domain.clone(), &token).await?;
-        let conflict =
-            conflict_file::load(&config.dir, identity.epoch, identity.member).map_err(DataDirError::from)?;
+        let conflict = records::load_conflict(&config.dir, identity.epoch, identity.member)
+            .map_err(DataDirError::from)?;
         data_dir::change_lease(&config.dir, crate::raft::promised_lease(config.timings.election_max)).await?;
         let listeners = if environment.is_some() { None } else { Some(Listeners::open(&config).await?) };
         let tls = transport_identity(&identity, Some(keys.clone()));
@@ -275,11 +275,7 @@ impl Engine {
             listeners.map(|listeners| listeners.serve(&mut tasks, &identity, tls, Arc::new(service.clone())));
         let host = config.address_host.clone().unwrap_or_else(|| Arc::new(NoAddressHost));
         tasks.spawn_graceful(|stop| service.0.addresses.clone().hold_addresses(host, listeners, stop));
-        tasks.spawn_at_once(conflict_file::record_conflicts(
-            service.0.cx.clone(),
-            config.dir.clone(),
-            conflict,
-        ));
+        tasks.spawn_at_once(records::record_conflicts(service.0.cx.clone(), config.dir.clone(), conflict));
         tasks.spawn_at_once(service.0.admission.clone().announce_loop(own_info, files));
         info!(code = Event::MemberRunning.code(), member = %identity.member, group = %identity.group, "the member is running");
         Ok(Self { service, progress, tasks, config })
@@ -339,7 +335,7 @@ impl Engine {
             let reason = tokio::select! {
                 reason = raft_stopped => reason,
                 unsupported = unsupported_level(&self.service.0.cx) => unsupported.to_string(),
-                reason = token_reopening::wait_until_needed(&self.progress, &self.config, probe) => {
+                reason = restarts::wait_until_reopening_is_due(&self.progress, &self.config, probe) => {
                     return FatalError { reason, restart_helps: true };
                 }
                 Ok(reason) = given_up.wait_for(Option::is_some) => {

@@ -16,19 +16,16 @@ mod backup; // reads a backup with the recovery key
 mod check; // checks a member before it serves
 mod compat; // follows the group's feature level
 mod config; // the settings
-mod conflict_file; // records a conflict of histories
 mod engine; // a running member
 mod epoch; // continues a group with one member, after a majority or all tokens are lost
 mod find_group; // gets a group from the peers
-mod group_size; // keeps the size of the group in the data directory
 mod init; // creates a group
 mod join; // joins a group, or gives a new token the group's keys
-mod join_attempts; // repeats a join during an election
 mod monitor; // status for monitoring
-mod restart_backoff; // the pauses between restarts
+mod records; // keeps facts about the group in the data directory
+mod restarts; // decides when a failed token is opened anew, and pauses between restarts
 pub mod setup_attempt; // remembers unfinished commands
 mod token_login; // opens and unlocks the token, and remembers refused PINs
-mod token_reopening; // decides when a failed token is opened anew
 mod unlock; // decrypts the envelope keys
 
 use crate::admission::DomainStoreError;
@@ -52,12 +49,11 @@ use keyraft_core::domain::{Generation, MemberId, MemberInfo, Release, TokenCapab
 use keyraft_state::State;
 use keyraft_token::{MemberKeys, TokenError, TokenErrorCause};
 pub use monitor::{Health, Monitor};
-pub use restart_backoff::RestartBackoff;
+pub use restarts::{RestartBackoff, TokenProbe};
 pub use setup_attempt::SetupAttempt;
 use std::path::PathBuf;
 use token_login::open_token;
 pub use token_login::{PinAttempt, REFUSED_PINS_FILE, log_in_to_device, try_token, unlock_token};
-pub use token_reopening::TokenProbe;
 
 pub use crate::requests::Service;
 

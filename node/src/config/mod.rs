@@ -15,10 +15,8 @@
 
 pub(crate) mod address; // the default addresses of a member
 mod file; // the file as it is written
-pub mod inputs; // reports all problems of the inputs at once
-mod member; // reads the secrets
 mod schema; // the example, the reference, and errors about single keys
-pub(crate) mod secret_files; // the secrets beside the file
+pub(crate) mod secrets; // reads the secrets
 #[cfg(test)]
 mod tests;
 mod values; // the types of values

@@ -13,7 +13,6 @@
 
 mod arguments; // the command line
 mod group; // the demo's members
-mod key_checks; // uses each key at a member
 mod lasting; // starts and stops a group that outlives the command
 mod report; // the output
 pub mod signature_check; // verifies signatures outside of the tokens

@@ -1,22 +1,26 @@
 //! The steps of the demo.
 
+use std::collections::BTreeSet;
+
+use keyraft::operations::Cipher;
+use keyraft_client::objects::{NamedMechanism, NewObject, Purpose};
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, ObjectClass, ObjectId, UseKind};
+use keyraft_core::limits;
+use keyraft_protocol::{CoverageState, GroupStatus, ObjectRow};
+use zeroize::Zeroizing;
+
 use super::arguments::Demo;
 use super::group::{CHECK_INTERVAL, Group, STEP_LIMIT, TokenKind};
-use super::key_checks::{self, DemoKey};
 use super::lasting::record;
 use super::report::{DemoReport, format_time};
+use super::signature_check;
 use crate::command::diagnose::coverage::coverage;
 use crate::command::key::lookup::with_label;
+use crate::command::key::operations::{KeyOperation, public_key_object};
 use crate::exit::{CommandError, Exit, Result};
 use crate::mechanism;
 use crate::member_client::{Requests, delete_all};
-use keyraft_client::objects::NewObject;
-use keyraft_client::objects::Purpose;
-use keyraft_core::clock::Clock;
-use keyraft_core::domain::{Curve, KeyAlgorithm, MemberId, UseKind};
-use keyraft_core::limits;
-use keyraft_protocol::{CoverageState, GroupStatus};
-use std::collections::BTreeSet;
 
 /// Runs all steps. A failed check ends the demo.
 pub(super) async fn run_steps(
@@ -31,7 +35,7 @@ pub(super) async fn run_steps(
     let keys = create_each_key_type(group, report).await?;
     check_coverage(group, report, 0, count).await?;
     for at in 0..count {
-        key_checks::use_all_at(group, report, &keys, &members, at).await?;
+        use_all_at(group, report, &keys, &members, at).await?;
     }
     report
         .add_summary_line("keys on every token", format!("{} keys on {count} of {count} tokens", keys.len()));
@@ -47,7 +51,7 @@ pub(super) async fn run_steps(
         .print_step(format!("it is in sync again {} after its start", format_time(Clock.now() - restarted)));
     check_coverage(group, report, lost, count).await?;
     new_keys.extend(keys.iter().cloned());
-    key_checks::use_all_at(group, report, &new_keys, &members, lost).await?;
+    use_all_at(group, report, &new_keys, &members, lost).await?;
     report.add_summary_line(
         "keys created while it was down",
         format!("{new_key_count} of {new_key_count} used on it after its return"),
@@ -240,7 +244,7 @@ async fn lose_primary(
     ));
     let killed = Clock.now();
     group.kill(lost);
-    key_checks::use_all_at(group, report, keys, members, survivor).await?;
+    use_all_at(group, report, keys, members, survivor).await?;
     report.print_step(format!(
         "existing keys need no primary: all were used {} after the kill",
         format_time(Clock.now() - killed)
@@ -276,7 +280,7 @@ async fn lose_primary(
     }
     report.print_step(format!("{} keys are created while it is down", new_keys.len()));
     for at in (0..members.len()).filter(|at| *at != lost) {
-        key_checks::use_all_at(group, report, &new_keys, members, at).await?;
+        use_all_at(group, report, &new_keys, members, at).await?;
     }
     Ok(new_keys)
 }
@@ -291,7 +295,7 @@ async fn delete(group: &Group, report: &mut DemoReport, keys: &[DemoKey], count:
     let named = mechanism::default_for(Some(key.algorithm), Purpose::Sign)?;
     let mut refused = 0;
     for member in &group.members {
-        let result = key_checks::key_operation(key, UseKind::Sign, named, None)?.run(member.requests()).await;
+        let result = key_operation(key, UseKind::Sign, named, None)?.run(member.requests()).await;
         refused += usize::from(result.is_err_and(|problem| problem.exit == Exit::NotFound));
     }
     report.check(refused == count, format!("{refused} of {count} members refuse to use it"))?;
@@ -300,4 +304,113 @@ async fn delete(group: &Group, report: &mut DemoReport, keys: &[DemoKey], count:
     check_coverage(group, report, 0, count).await?;
     report.add_summary_line("deleted key", format!("gone from {count} of {count} members"));
     Ok(())
+}
+
+// Uses each key of the demo at a member. Signatures are verified outside of the tokens. Ciphertexts and MACs
+// of one token are checked by another one.
+
+const DATA: &[u8] = b"data of keyraft demo";
+
+/// Whether a check has passed, and its description.
+type Checked = Result<(bool, String)>;
+
+/// A key of the demo: the secret or private key, and the public key.
+#[derive(Clone)]
+pub(super) struct DemoKey {
+    pub label: String,
+    pub algorithm: KeyAlgorithm,
+    pub rows: Vec<ObjectRow>,
+}
+
+impl DemoKey {
+    pub(super) fn ids(&self) -> Vec<ObjectId> {
+        self.rows.iter().map(|row| row.object).collect()
+    }
+
+    /// The private or secret key.
+    fn private_object(&self) -> Result<ObjectId> {
+        let inner = self.rows.iter().find(|row| row.class != ObjectClass::PublicKey);
+        inner
+            .map(|row| row.object)
+            .ok_or_else(|| CommandError::unexpected("a key pair was returned without its two objects"))
+    }
+}
+
+/// Uses all keys at one member, through its own socket. The input for a check by this member's token comes
+/// from that of the next running member.
+pub(super) async fn use_all_at(
+    group: &Group,
+    report: &mut DemoReport,
+    keys: &[DemoKey],
+    members: &[MemberId],
+    at: usize,
+) -> Result<()> {
+    let client = group.members[at].requests();
+    let count = members.len();
+    let next = (1..count).map(|step| (at + step) % count).find(|other| group.members[*other].is_running());
+    let (this_member, other_member) = (members[at], members[next.unwrap_or(at)]);
+    for key in keys {
+        let (is_correct, description) = match key.algorithm {
+            KeyAlgorithm::Aes { .. } => check_encryption(client, key, other_member, this_member).await?,
+            KeyAlgorithm::GenericSecret { .. } => check_mac(client, key, other_member, this_member).await?,
+            _ => {
+                report.verified += 1;
+                check_signature(client, key, this_member).await?
+            }
+        };
+        report.check(is_correct, description)?;
+    }
+    Ok(())
+}
+
+/// An operation with a key on the demo's data.
+pub(super) fn key_operation(
+    key: &DemoKey,
+    kind: UseKind,
+    named: NamedMechanism,
+    at: Option<MemberId>,
+) -> Result<KeyOperation> {
+    let mechanism = named.mechanism(&[], &[]);
+    let data = Zeroizing::new(named.token_input(DATA.to_vec()));
+    Ok(KeyOperation { object: key.private_object()?, kind, mechanism, data, at })
+}
+
+async fn check_signature(client: Requests<'_>, key: &DemoKey, at: MemberId) -> Checked {
+    let named = mechanism::default_for(Some(key.algorithm), Purpose::Sign)?;
+    let (signature, by) = key_operation(key, UseKind::Sign, named, Some(at))?.run(client).await?;
+    let public = public_key_object(&key.rows).ok_or_else(|| {
+        CommandError::unexpected(format!("'{}' was returned without a public key", key.label))
+    })?;
+    // The answer to a creation may lack attributes, so the object is requested separately.
+    let public = client.objects()?.read(public.object).await?;
+    let is_valid = signature_check::is_valid_signature(&public, named, DATA, &signature)
+        && !signature_check::is_valid_signature(&public, named, b"something else", &signature);
+    let name = named.name();
+    Ok((
+        by == at && is_valid,
+        format!("signed by {by} with '{}' ({name}), verified outside the tokens", key.label),
+    ))
+}
+
+async fn check_encryption(client: Requests<'_>, key: &DemoKey, from: MemberId, to: MemberId) -> Checked {
+    let (object, named) = (key.private_object()?, NamedMechanism::AesGcm);
+    let encryption = Cipher::encryption(object, named, DATA.to_vec().into(), b"")?;
+    let (sealed, encrypted_by) = encryption.run(&client.objects()?.at(Some(from))).await?;
+    let decryption = Cipher::decryption(object, named, sealed.0.clone(), b"");
+    let decryption = decryption.ok_or_else(|| CommandError::unexpected("the ciphertext is too short"))?;
+    let (plaintext, decrypted_by) = decryption.run(&client.objects()?.at(Some(to))).await?;
+    let is_correct = encrypted_by == Some(from)
+        && decrypted_by == Some(to)
+        && plaintext.0.as_slice() == DATA
+        && !sealed.0[named.prefix_bytes()..].starts_with(DATA);
+    Ok((is_correct, format!("encrypted by {from} with '{}', decrypted by {to}", key.label)))
+}
+
+async fn check_mac(client: Requests<'_>, key: &DemoKey, from: MemberId, to: MemberId) -> Checked {
+    let (mac, signed_by) =
+        key_operation(key, UseKind::Sign, NamedMechanism::HmacSha256, Some(from))?.run(client).await?;
+    let verify = key_operation(key, UseKind::Verify(mac.to_vec()), NamedMechanism::HmacSha256, Some(to))?;
+    let verified = verify.run(client).await;
+    let is_correct = signed_by == from && verified.is_ok_and(|(_, by)| by == to);
+    Ok((is_correct, format!("MAC by {from} with '{}', verified by {to}", key.label)))
 }

@@ -4,7 +4,7 @@ pub(crate) mod errors; // the exit codes of the engine's errors
 
 pub use crate::member_client::SocketClient;
 
-use crate::config::{Config, secret_files};
+use crate::config::{Config, secrets};
 use crate::exit::{CommandError, Exit, Result};
 use crate::process;
 use keyraft_core::clock::Clock;
@@ -118,7 +118,7 @@ pub async fn check_stopped(config: &Config) -> Result<Findings> {
     }
     drop(open_store);
     findings.errors.extend(config.read_formation().err().map(|problem| problem.message));
-    findings.errors.extend(member::private_key_finding(&secret_files::recovery_key_beside(&config.path)));
+    findings.errors.extend(member::private_key_finding(&secrets::recovery_key_beside(&config.path)));
     findings.errors.splice(0..0, store_error);
     Ok(findings)
 }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::exit::{CommandError, Exit, Result};
-use crate::serve::restart_note::RestartNote;
+use crate::serve::supervisor::RestartNote;
 
 /// Waits for a blocking connection. The threads are not those of the caller's runtime, which would wait for an
 /// abandoned call before the program ends.

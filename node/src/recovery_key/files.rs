@@ -2,8 +2,8 @@
 
 use super::private::{PrivateKeySource, decode};
 use crate::command::prelude::*;
-pub(crate) use crate::config::secret_files::PRIVATE;
-use crate::config::secret_files::recovery_key_beside;
+pub(crate) use crate::config::secrets::PRIVATE;
+use crate::config::secrets::recovery_key_beside;
 use crate::encoding::to_pem;
 use crate::files::text_file::{check_creatable, create_file};
 use crate::process;

@@ -2,14 +2,12 @@
 
 pub(crate) mod client_folder; // keeps the list of members of this machine's applications up to date
 pub mod event_recorder; // keeps log events for the dashboard
-pub(crate) mod exit_pipe; // tells the supervisor which exit code the member has chosen
 pub mod http; // the port for monitoring
-pub(crate) mod restart_note; // tells commands why the member is restarted
 pub mod supervisor; // restarts a crashed member
 
 use self::http::MonitoringPort;
 use crate::command::report::problem_count;
-use crate::config::{Config, LogSection, secret_files};
+use crate::config::{Config, LogSection, secrets};
 use crate::engine::errors::{wait_for_address, wait_for_token};
 use crate::engine::open_storage_to_serve;
 use crate::exit::{CommandError, Exit, Result};
@@ -80,7 +78,7 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
         None => None,
     };
     let start = async {
-        let (member, files) = (config.member_config()?, Some(secret_files::beside(&config.path)));
+        let (member, files) = (config.member_config()?, Some(secrets::files_beside(&config.path)));
         let started =
             Engine::start_after_check(member, formation.clone(), token, files, storage.log, storage.store);
         started.await.map_err(|error| explain_start(config, error, again))

@@ -2,26 +2,30 @@
 //! process never loads a library, and restarts the member's process after every end that the member has not
 //! chosen. If this process is killed, the kernel kills the member's process.
 
-use crate::addresses::release_addresses_of;
-use crate::exit::{CommandError, Exit, Result};
-use crate::process::notify_systemd;
-use crate::process::signals::receive;
-use crate::serve::exit_pipe::ExitReceiver;
-use crate::serve::restart_note::RestartNote;
-use keyraft_core::clock::Clock;
-use keyraft_core::events::Event;
-use keyraft_core::limits;
-use keyraft_engine::member::RestartBackoff;
-use rustix::process::{Pid, Signal};
 use std::ffi::OsString;
 use std::fmt;
+use std::fs::File;
+use std::io::{self, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
+
+use keyraft_core::clock::Clock;
+use keyraft_core::events::Event;
+use keyraft_core::{bounded_read, limits};
+use keyraft_engine::member::RestartBackoff;
+use rustix::fs::{FlockOperation, Mode, OFlags, flock};
+use rustix::io::FdFlags;
+use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal as SignalStream, SignalKind};
+
+use crate::addresses::release_addresses_of;
+use crate::exit::{CommandError, Exit, Result};
+use crate::process::notify_systemd;
+use crate::process::signals::receive;
 
 /// Rust's exit code after a panic.
 const PANICKED: i32 = 101;
@@ -238,6 +242,92 @@ fn member_arguments(parent: u32, exit_pipe: RawFd, again: bool) -> Vec<OsString>
     ];
     arguments.extend(again.then(|| OsString::from("--again")));
     arguments
+}
+
+// The pipe on which the member's process tells its supervisor which exit code it has chosen. The exit status
+// alone does not show that, because a token's library can pass any number to exit().
+
+/// The supervisor's end.
+pub struct ExitReceiver(PipeReader);
+
+impl ExitReceiver {
+    /// Creates a pipe. A new process inherits its other end.
+    pub fn new() -> io::Result<(Self, PipeWriter)> {
+        let (reader, writer) = io::pipe()?;
+        rustix::io::fcntl_setfd(&writer, FdFlags::empty())?;
+        // A process that the token's library has started may keep the pipe open.
+        rustix::fs::fcntl_setfl(&reader, OFlags::NONBLOCK)?;
+        Ok((Self(reader), writer))
+    }
+
+    /// The code that a process has chosen before it ended, and its error message.
+    pub fn receive(mut self) -> Option<(u8, String)> {
+        let mut bytes = [0; limits::RESTART_REASON_MAX_BYTES];
+        let length = self.0.read(&mut bytes).ok()?;
+        let (code, message) = bytes[..length].split_first()?;
+        Some((*code, String::from_utf8_lossy(message).into_owned()))
+    }
+}
+
+/// The end of the member's process.
+pub struct ExitSender(File);
+
+impl ExitSender {
+    /// Opens the inherited descriptor.
+    pub fn open(descriptor: u32) -> Result<Self> {
+        let file = File::options().write(true).open(format!("/proc/self/fd/{descriptor}"));
+        file.map(Self).map_err(|e| CommandError::io("opening the pipe to the supervisor", &e))
+    }
+
+    /// Tells the supervisor the exit code and the error message.
+    pub fn send(mut self, code: u8, message: &str) {
+        let bytes: Vec<u8> =
+            [code].into_iter().chain(message.bytes()).take(limits::RESTART_REASON_MAX_BYTES).collect();
+        // Without the code, the supervisor restarts the member.
+        let _ = self.0.write_all(&bytes);
+    }
+}
+
+// A file beside the socket that says why the supervisor restarts the member, for commands that get no answer. It
+// counts only while the supervisor locks it, so a file that a killed one has left misleads nobody.
+
+/// The note of a running supervisor. Dropping it removes the file.
+pub struct RestartNote {
+    path: PathBuf,
+    _locked: File,
+}
+
+fn path_of(socket: &Path) -> PathBuf {
+    let mut path = socket.as_os_str().to_owned();
+    path.push(".restart");
+    path.into()
+}
+
+impl RestartNote {
+    /// Writes the note for the member of this socket.
+    pub fn write(socket: &Path, reason: &str) -> io::Result<Self> {
+        let path = path_of(socket);
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let mut file = File::from(rustix::fs::open(&path, flags, Mode::RUSR | Mode::WUSR)?);
+        file.write_all(reason.as_bytes())?;
+        flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+        Ok(Self { path, _locked: file })
+    }
+
+    /// Why the member of this socket was last restarted, if its supervisor still runs.
+    pub fn read(socket: &Path) -> Option<String> {
+        let file = File::open(path_of(socket)).ok()?;
+        flock(&file, FlockOperation::NonBlockingLockShared).err()?;
+        let reason = bounded_read::part(file, limits::RESTART_REASON_MAX_BYTES).ok()?;
+        Some(String::from_utf8_lossy(&reason).into_owned())
+    }
+}
+
+impl Drop for RestartNote {
+    fn drop(&mut self) {
+        // A file without a lock is ignored.
+        let _ = std::fs::remove_file(&self.path);
+    }
 }
 
 #[cfg(test)]

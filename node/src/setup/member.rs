@@ -4,17 +4,10 @@
 //! and the recovery key is copied to no disk. Its user cannot open the operator's files, so a backup is its standard
 //! input.
 
-use super::files::{self, Installation};
-use super::plan::{Group, Mode, Plan, random_pin};
-use super::processes::{keyraft, start_error, systemctl};
-use super::signals;
-use crate::command::backup::restore::warn_of_unsupported;
-use crate::command::install::init::InitLock;
-use crate::command::install::new_member::{NewMember, clear_attempt, create_token};
-use crate::command::prelude::*;
-use crate::config::inputs::Inputs;
-use crate::process;
-use crate::recovery_key::{KeyInToken, PrivateKeySource, read_public};
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::process::{ExitStatus, Stdio};
+
 use keyraft::operations::ensure::{Origin, SetupError};
 use keyraft_core::bounded_read;
 use keyraft_custody::admission::Invitation;
@@ -22,10 +15,20 @@ use keyraft_engine::member::{InitGroup, VerifiedBackup, data_dir, setup_attempt}
 use keyraft_protocol::SecretBytes;
 use keyraft_storage::Storage;
 use serde::{Deserialize, Serialize};
-use std::fs::File;
-use std::os::fd::AsFd;
-use std::process::{ExitStatus, Stdio};
 use zeroize::Zeroizing;
+
+use super::arguments::Setup;
+use super::files::{self, Installation, file_error, has_member};
+use super::plan::{Group, Mode, Plan, random_pin};
+use super::processes::{self, keyraft, start_error, systemctl};
+use crate::command::backup::restore::warn_of_unsupported;
+use crate::command::install::init::InitLock;
+use crate::command::install::new_member::{NewMember, clear_attempt, create_token};
+use crate::command::prelude::*;
+use crate::config::secrets::Inputs;
+use crate::files::text_file::{Access, absolute, replace_file};
+use crate::process;
+use crate::recovery_key::{KeyInToken, PrivateKeySource, read_public};
 
 const REQUEST_VARIABLE: &str = "KEYRAFT_SETUP_REQUEST";
 
@@ -136,11 +139,11 @@ fn send(installation: &Installation, request: &Request, input: Stdio) -> Result<
     if request.waiting_setup.is_some() {
         // The reasons for the wait are shown at once.
         let status =
-            signals::spawn(command.stdout(Stdio::null())).and_then(|(mut child, _watch)| child.wait());
+            processes::spawn(command.stdout(Stdio::null())).and_then(|(mut child, _watch)| child.wait());
         let status = status.map_err(|e| start_error(&command, &e))?;
         return if status.success() { Ok(()) } else { Err(not_created(status, "see the message above")) };
     }
-    let output = signals::output(&mut command).map_err(|e| start_error(&command, &e))?;
+    let output = processes::output(&mut command).map_err(|e| start_error(&command, &e))?;
     let messages = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
         eprint!("{messages}");
@@ -266,4 +269,69 @@ impl RequestedOrigin {
             }
         })
     }
+}
+
+// The request without which peers with `--create-on-request` create no group. It is a file of the first peer, which ends
+// with that peer's setup, and is lost with its disk. So it never creates a second group.
+
+const CREATION_REQUEST: &str = "setup-create-group";
+
+fn request_path(config: &Path) -> PathBuf {
+    config.with_file_name(CREATION_REQUEST)
+}
+
+/// The file for which the first peer has to wait, if any. Writes it if the options contain a request that is still valid.
+pub(super) fn prepare_creation_request(
+    installation: &Installation,
+    options: &Setup,
+) -> Result<Option<PathBuf>> {
+    if !options.create_on_request {
+        return Ok(None);
+    }
+    let file = request_path(&installation.config);
+    if options.create_before.is_some_and(|end| Clock.unix().0 / 1000 < end) {
+        replace_file(&file, "", Access::PUBLIC)?;
+    }
+    Ok(Some(file))
+}
+
+/// Ends the request, because this machine has a member.
+pub(super) fn remove_creation_request(config: &Path) -> Result<()> {
+    match std::fs::remove_file(request_path(config)) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(file_error("deleting", &request_path(config), &error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// `setup --create-now`. Another setup is running, and may not have written the configuration yet.
+pub(super) fn request_creation(global: &Global) -> Result<CommandOutput> {
+    let (file, end) = (absolute(&global.config)?, Clock.now() + global.deadline());
+    while !file.exists() && Clock.now() < end {
+        std::thread::sleep(limits::RECONNECT_MIN);
+    }
+    let config = Config::load(&file)?;
+    if has_member(&config.member.dir)? {
+        return Err(CommandError::refused("this machine has a group already", "see 'keyraft status'"));
+    }
+    if config.formation.as_ref().is_some_and(|formation| formation.only_join) {
+        return Err(CommandError::refused(
+            "this machine only joins a group",
+            "set it up without --only-join",
+        ));
+    }
+    match config.formation.as_ref().and_then(|formation| formation.peers.first()) {
+        Some(first) if *first == config.member.advertise => {
+            replace_file(&request_path(&file), "", Access::PUBLIC)?
+        }
+        Some(first) => {
+            return Err(CommandError::refused(
+                "only the first peer creates a group",
+                format!("run this at {first}"),
+            ));
+        }
+        None => return Err(CommandError::refused("this machine has no peers", "use --new-group")),
+    }
+    Ok(CommandOutput::done("the group is created as soon as all peers run, unless one of them has a group"))
 }

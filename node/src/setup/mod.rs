@@ -23,20 +23,18 @@
 //! single pipe can set up a machine.
 
 pub(crate) mod arguments; // the command line
-mod creation_request; // what lets peers create a group
 mod files; // the files of an installation, with their owners and modes
 mod group; // the steps that need a running member
 mod invitation; // an invitation with the secrets that a new machine needs
 mod member; // creates the member as its own user
 mod options; // makes the plan from the options and from questions
 mod plan; // what will be set up
-mod processes; // starts the member
+mod processes; // starts the member, and passes signals on
 mod recovery_key; // reads or generates the recovery key of a new group
 mod repetition; // compares and updates an existing member
 mod restore; // verifies a backup, and writes new folders for its clients and operators
 mod sandbox; // tries the token in the unit, and writes its drop-in
 mod settings; // the keys of the configuration and the secrets that options set
-mod signals; // ends setup at SIGTERM and SIGINT
 mod summary; // what was set up, and the next steps
 
 pub use arguments::Setup;
@@ -70,7 +68,7 @@ impl Action for Setup {
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         if self.create_now {
-            return creation_request::make(global);
+            return member::request_creation(global);
         }
         std::process::exit(run(global, self, runtime(false)?)?.into())
     }
@@ -95,7 +93,7 @@ fn run(global: &Global, options: &Setup, runtime: Runtime) -> Result<u8> {
         && !options.rejoin
         && !Config::load(&installation.config)?.rejoins();
     if !only_serves {
-        signals::start_handler(global.json)?;
+        processes::handle_signals(global.json)?;
     }
     let mut recovery_key = None;
     let (mut mode, has_changed) = prepare(&installation, options, &progress, &runtime, &mut recovery_key)?;
@@ -137,7 +135,7 @@ fn prepare(
             if installation.uses_systemd {
                 sandbox::prepare(installation, &plan, options.module.is_some())?;
             }
-            let request = creation_request::prepare(installation, options)?;
+            let request = member::prepare_creation_request(installation, options)?;
             member::create(installation, &plan, request)?;
             let mode = plan.mode();
             if let plan::Group::Restored { recovery_key: key, .. } = plan.group {
@@ -195,7 +193,7 @@ fn complete(
 ) -> Result<u8> {
     let config = Config::load(&installation.config)?;
     if mode.is_some() {
-        creation_request::remove(&installation.config)?;
+        member::remove_creation_request(&installation.config)?;
     }
     // A service must not be reported as started before its client exists, so it gets a new process after that. Peers
     // do not: if all of them restarted, the last one would have no quorum for its own setup.
@@ -239,7 +237,7 @@ fn complete(
     };
     let summary = summary(&installation, &config, (&status, lock.as_ref()), mode, options, enabled_backups);
     // A finished setup does not print its summary again, which names the recovery key.
-    signals::finish(|| installation.finish().and_then(|()| print(&summary, global.json)))?;
+    processes::run_last_step(|| installation.finish().and_then(|()| print(&summary, global.json)))?;
     match running {
         Some(member) => {
             drop(installation);

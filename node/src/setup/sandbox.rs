@@ -179,7 +179,7 @@ fn remove(path: &Path) -> Result<bool> {
 fn run(program: &str, arguments: &[&str]) -> Result<String> {
     let mut command = Command::new(program);
     command.args(arguments).env("SYSTEMD_COLORS", "0").stdin(std::process::Stdio::null());
-    let output = super::signals::output(&mut command).map_err(|e| start_error(&command, &e))?;
+    let output = super::processes::output(&mut command).map_err(|e| start_error(&command, &e))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }

@@ -1,22 +1,20 @@
 //! `keyraft token check`: finds out what a token can be used for, without a group.
 
-pub mod arguments; // the command line
 mod report; // text and JSON (pure)
-mod section; // the token's configuration
+pub mod section; // the token's configuration
 
 use crate::cli::global::Global;
 use crate::command::report::{print, with_problem, write_out};
 use crate::config::{Config, LogSection};
 use crate::exit::{CommandError, Exit, Result};
-use crate::process::passwd;
-use crate::process::signals;
+use crate::process::{passwd, signals};
 use crate::{output, process, serve};
-use arguments::TokenCheck;
 use keyraft_core::limits;
 use keyraft_core::temporary::TemporaryPath;
 use keyraft_engine::member::{DataDirError, PinAttempt, data_dir};
 use keyraft_token::rehearsal::{self, Observer, Suitability};
 use keyraft_token::{Finding, ModuleSource, Pin, SlotChoice, TokenConfig};
+use section::TokenCheck;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::Path;

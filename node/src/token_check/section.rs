@@ -1,13 +1,15 @@
 //! The section `token` of the configuration: the one that is checked, and the one that is recommended.
 
-use super::arguments::TokenCheck;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use keyraft_token::rehearsal::{Suitability, TokenRole};
+use toml::{Table, Value};
+
 use crate::config::Config;
 use crate::encoding::percent_encode;
 use crate::exit::{CommandError, Result};
 use crate::secret::SecretSource;
-use keyraft_token::rehearsal::{Suitability, TokenRole};
-use std::path::Path;
-use toml::{Table, Value};
 
 /// The variables by which known libraries find their configuration.
 pub(super) const VENDOR_VARIABLES: [&str; 10] = [
@@ -136,10 +138,54 @@ pub(super) fn to_text(section: Table) -> String {
     Table::from_iter([("token".to_string(), section.into())]).to_string()
 }
 
+// The arguments of `token check`.
+
+/// Options of `token check`.
+#[derive(Debug, Args)]
+pub struct TokenCheck {
+    /// PKCS#11 library, or "embedded". By default the command checks the token in the configuration file. That file
+    /// needs only its token section
+    #[arg(long, value_name = "FILE")]
+    pub module: Option<String>,
+    /// Label of the token, if the library has several
+    #[arg(long, requires = "module", group = "selector")]
+    pub label: Option<String>,
+    /// Serial number of the token, instead of its label
+    #[arg(long, requires = "module", group = "selector")]
+    pub serial: Option<String>,
+    /// Slot of the token, instead of its label
+    #[arg(long, requires = "module", group = "selector", value_name = "NUMBER")]
+    pub slot: Option<i64>,
+    /// File (mode 600) with the token's user PIN
+    #[arg(long, requires = "module", group = "login", value_name = "FILE")]
+    pub pin_file: Option<PathBuf>,
+    /// Environment variable with the token's user PIN
+    #[arg(long, requires = "module", group = "login", value_name = "NAME")]
+    pub pin_env: Option<String>,
+    /// The token asks for its PIN itself, for example on a keypad
+    #[arg(long, requires = "module", group = "login")]
+    pub protected_login: bool,
+    /// Text for the library's C_Initialize. If it contains a secret, use a configuration file instead
+    #[arg(long, requires = "module", value_name = "TEXT")]
+    pub initialize_args: Option<String>,
+    /// Environment variable that the library needs, to be copied into the printed section. Can be repeated
+    #[arg(long, requires = "module", value_name = "NAME")]
+    pub env: Vec<String>,
+    /// Store the test keys in the token as a member does, and delete them afterwards. By default they are session
+    /// objects
+    #[arg(long)]
+    pub write: bool,
+    /// After the test, run a member's health checks until Ctrl-C. Meanwhile you can restart the device or leave it
+    /// idle
+    #[arg(long)]
+    pub watch: bool,
+}
+
 #[cfg(test)]
 mod tests {
-    use super::*;
     use keyraft_core::domain::TokenIdentity;
+
+    use super::*;
 
     #[test]
     fn recommended_section_fits_the_role_and_quotes_the_label() {

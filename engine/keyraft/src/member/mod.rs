@@ -16,7 +16,6 @@ pub mod ensure; // brings up a member, also for the commands
 pub(crate) mod handle; // `Member`, and its start
 pub(crate) mod kmip_options;
 pub(crate) mod local_member; // requests to the running engine
-mod log_filter;
 pub(crate) mod options;
 pub(crate) mod peers; // a group that forms itself
 mod recovery_key;

@@ -3,7 +3,7 @@
 use super::file::{BackupRestore, SummaryFields, describe_backup, verify_backup};
 use crate::command::install::new_member::{NewMember, clear_attempt};
 use crate::command::prelude::*;
-use crate::config::inputs::Inputs;
+use crate::config::secrets::Inputs;
 use keyraft::operations::ensure::Origin;
 use keyraft_core::domain::{ClusterEpoch, list_recovery_keys};
 use keyraft_engine::member::RestoreReport;

@@ -2,7 +2,7 @@
 
 use super::new_member::{CreateToken, NewMember, clear_attempt, created_member_output};
 use crate::command::prelude::*;
-use crate::config::inputs::Inputs;
+use crate::config::secrets::Inputs;
 use crate::recovery_key::{self, KeyInToken};
 use crate::secret::{self, SecretPurpose, SecretSource};
 use keyraft::operations::ensure::{Ensured, Origin, existing_member, was_interrupted};

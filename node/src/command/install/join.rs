@@ -2,7 +2,7 @@
 
 use super::new_member::{CreateToken, NewMember, clear_attempt, created_member_output, read_invitation_text};
 use crate::command::prelude::*;
-use crate::config::inputs::Inputs;
+use crate::config::secrets::Inputs;
 use keyraft::operations::ensure::{Origin, existing_member, was_interrupted};
 use keyraft_custody::admission::Invitation;
 use keyraft_engine::member::confirm_join;

@@ -3,7 +3,7 @@
 
 use super::serve::SHUTDOWN_TIMEOUT;
 use crate::command::prelude::*;
-use crate::config::inputs::Inputs;
+use crate::config::secrets::Inputs;
 use crate::engine::check_address_free;
 use crate::secret::{self, SecretPurpose, SecretSource};
 use keyraft::operations::ensure::{self, Ensured, NewToken, Origin, SetupError};

@@ -1,8 +1,8 @@
 //! `serve`: the supervisor, and the process of the member that it starts.
 
 use crate::command::prelude::*;
-use crate::serve::exit_pipe::ExitSender;
 use crate::serve::supervisor;
+use crate::serve::supervisor::ExitSender;
 use crate::{process, serve};
 use keyraft_engine::member::try_token;
 use std::time::Duration;

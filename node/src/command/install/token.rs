@@ -3,7 +3,7 @@
 use super::seal_pin::{self, SealPin};
 use crate::command::prelude::*;
 use crate::token_check;
-use crate::token_check::arguments::TokenCheck;
+use crate::token_check::section::TokenCheck;
 
 /// Check a token, seal its PIN, or accept it in a locked group
 #[derive(Debug, Subcommand)]

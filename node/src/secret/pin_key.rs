@@ -1,17 +1,16 @@
 //! `token.pin_key`: the key of a device seals the embedded token's PIN. It seals the domain's secret too, because
 //! that secret and a copy of the data directory get all keys from the other members.
 
-mod errors; // messages and exit codes
-
-use crate::exit::{CommandError, Exit, Result};
-use errors::{device_error, key_error, login_error};
-use keyraft_core::atomic_file;
-use keyraft_engine::member::log_in_to_device;
-use keyraft_token::{KeyUri, Pin, PinKeyDevice, PinKeyError, SealedSecret, TokenError};
-use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::time::Duration;
+
+use keyraft_core::atomic_file;
+use keyraft_engine::member::{StartError, log_in_to_device};
+use keyraft_token::{KeyUri, Pin, PinKeyDevice, PinKeyError, SealedSecret, TokenError};
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
+
+use crate::exit::{CommandError, Exit, Result};
 
 const FILE_MAX_BYTES: usize = 16 * 1024;
 
@@ -93,4 +92,38 @@ impl PinKey {
         thread.map_err(|e| CommandError::io("starting a thread", &e))?;
         result.recv_timeout(timeout).map_err(|_| key_error(true, TokenError::Hangs(timeout.as_secs())))?
     }
+}
+
+// The messages and exit codes for a device that does not seal or unseal.
+
+fn device_error(error: PinKeyError) -> CommandError {
+    let may_be_away = match &error {
+        PinKeyError::Token(error) => error.may_be_temporary(),
+        PinKeyError::NoToken(_) => true,
+        PinKeyError::Unusable(_) => false,
+    };
+    key_error(may_be_away, error)
+}
+
+fn login_error(error: StartError) -> CommandError {
+    match error {
+        StartError::Token(TokenError::PinLocked) => {
+            key_error(false, "the device has locked its PIN: unlock it with the vendor's tool")
+        }
+        StartError::Token(TokenError::WrongPin) | StartError::PinRefusedBefore(_) => CommandError {
+            help: "this is the device's PIN from pin-source".into(),
+            ..key_error(false, error)
+        },
+        StartError::Token(ref cause) => key_error(error.is_token_unavailable(), cause),
+        _ => key_error(error.is_token_unavailable(), error),
+    }
+}
+
+fn key_error(may_be_away: bool, what: impl std::fmt::Display) -> CommandError {
+    CommandError::new(
+        if may_be_away { Exit::TryAgain } else { Exit::Token },
+        format!("token.pin_key: {what}"),
+        "check the device, and that the member's user and unit may use it. If its key is lost, stop the member, move \
+         'token' out of the data directory, and run 'keyraft token seal-pin' with a new key, then 'keyraft recover'",
+    )
 }
