@@ -14,8 +14,8 @@ use keyraft_core::limits;
 use super::StepId;
 use crate::command::FIRST_VERSION;
 use crate::{
-    ApprovalRejection, Authorship, Command, DeletionKind, LockChange, ObjectChange, PinChange, Rejection,
-    RotationChange, State, ValueAction, malformed,
+    ApprovalRejection, Approvals, Authorship, Command, DeletionKind, LockChange, ObjectChange, PinChange,
+    Rejection, RotationChange, State, ValueAction, malformed,
 };
 
 /// Approval rules of a group.
