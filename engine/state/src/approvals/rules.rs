@@ -84,7 +84,6 @@ impl State {
     }
 
     pub(super) fn rules_for(&self, action: &GuardedAction) -> BTreeMap<&RuleScope, &ApprovalRule> {
-        use GuardedAction as A;
         let all = || self.approvals.rules.active.iter();
         // A new member or recovery key gets the keys of all partitions. Without a rule for the group, each has a say.
         let has_group_rule = self.approvals.rule(&RuleScope::Group).is_some();
@@ -136,7 +135,6 @@ impl State {
     /// True if it widens nothing in this state. So a command can be run again if its answer was lost, or if a later one
     /// of its changes has had to wait for approval.
     fn is_harmless(&self, action: &GuardedAction) -> bool {
-        use GuardedAction as A;
         let is_public = |id: &ObjectId| {
             self.object(*id)
                 .is_some_and(|row| matches!(row.class, ObjectClass::PublicKey | ObjectClass::Certificate))
