@@ -64,9 +64,10 @@ pub fn find_group<'a>(
                 is_locked: group.locked,
             }),
         };
-        let was_never_member = group.is_some() && !data_dir::removed::exists(&config.dir)?;
+        // A machine that remembers a group does not call itself empty.
+        let is_blank = group.is_some() && !data_dir::removed::exists(&config.dir)?;
         // A peer that only joins expects no new group, which prevents one, but allows a restore.
-        let expects = applicant.expects.clone().filter(|_| was_never_member && !formation.only_join);
+        let expects = applicant.expects.clone().filter(|_| is_blank && !formation.only_join);
         let intent = expects.as_ref().map_or(Intent::Wait, Intent::Create);
         let (address, peers) = (config.advertise.clone(), formation.peers.clone());
         let answer = PeerAnswer::Empty { address, peers, expects: expects.clone() };
@@ -77,7 +78,7 @@ pub fn find_group<'a>(
             // The port closes before the join begins, so this machine never says that it is empty while it joins.
             let invited = tokio::select! {
                 invited = ask_until_decided(&config.advertise, formation, &request, intent, network) => invited?,
-                source = network.listen(config.listen, empty.clone()), if was_never_member => {
+                source = network.listen(config.listen, empty.clone()), if is_blank => {
                     return Err(StartError::Listen { address: config.listen.to_string(), source });
                 }
             };

@@ -15,8 +15,6 @@ use tracing::{error, info};
 use crate::blocking::spawn_blocking;
 use crate::context::{Context, ticks};
 
-// Keeps the size of the group in the data directory.
-
 /// Stores the number of members whenever it changes. It only selects advice, so a write that fails is repeated with
 /// the next change of the state.
 pub async fn store_group_size(cx: Arc<Context>, dir: PathBuf, stop: CancellationToken) {

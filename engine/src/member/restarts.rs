@@ -66,9 +66,7 @@ async fn try_in_this_process(config: &MemberConfig) -> Result<(), String> {
     }
 }
 
-// The pauses between the restarts of a member.
-
-/// The next pause. It doubles until the member stays up.
+/// The pause before a restart. It doubles until the member stays up.
 #[derive(Debug)]
 pub struct RestartBackoff(Pauses);
 

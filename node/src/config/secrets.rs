@@ -15,8 +15,6 @@ use crate::addresses::LinuxHost;
 use crate::exit::{CommandError, Exit, Result};
 use crate::secret::SecretPurpose;
 
-// Reads the secrets of a configuration, which complete its settings.
-
 impl Config {
     pub(crate) fn member_config(&self) -> Result<MemberConfig> {
         let mut inputs = Inputs::default();
@@ -90,10 +88,7 @@ pub(crate) fn recovery_key_beside(config: &Path) -> PathBuf {
     config.with_file_name(PRIVATE)
 }
 
-// Collects the problems of all inputs of `init` and `join` before anything is created, so that they are
-// reported together.
-
-/// The problems of inputs that are read one after the other.
+/// Collects the problems of all inputs of a command before anything is created, so that they are reported together.
 #[derive(Debug, Default)]
 pub struct Inputs {
     problems: Vec<CommandError>,

@@ -1,4 +1,5 @@
-//! The section `token` of the configuration: the one that is checked, and the one that is recommended.
+//! The arguments of `token check`, and the section `token` of the configuration:
+//! the one that is checked, and the one that is recommended.
 
 use std::path::{Path, PathBuf};
 
@@ -137,8 +138,6 @@ pub(super) fn redact(mut section: Table) -> Table {
 pub(super) fn to_text(section: Table) -> String {
     Table::from_iter([("token".to_string(), section.into())]).to_string()
 }
-
-// The arguments of `token check`.
 
 /// Options of `token check`.
 #[derive(Debug, Args)]
