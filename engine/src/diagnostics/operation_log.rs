@@ -19,8 +19,8 @@ use tracing::warn;
 use crate::context::{Context, calls, truncated};
 use crate::telemetry::metrics::Pending;
 use crate::telemetry::{
-    self, CallerTable, ClientTable, Kind, LogThrottle, Metrics, OperationResult, Ring, count_processes,
-    percentiles,
+    CallerTable, ClientTable, Kind, LogThrottle, Metrics, OperationResult, Ring, count_processes,
+    percentiles, recent_events,
 };
 use crate::transport::{Caller, ConnectionId};
 
