@@ -53,9 +53,10 @@ pub use audit::{
     AuditAnswer, AuditDetails, AuditFileName, AuditHead, AuditHeadRequest, AuditHeadUpdate, AuditListing,
     AuditRequest, HeldAuditHeads, RecordedUses,
 };
+pub use backups::restore::{KeyRestoreRequest, RestoreSource, RestoreTarget};
 pub use backups::{
     BackupAnswer, BackupId, BackupKeys, BackupPage, BackupRequest, BackupStatus, BackupSummary,
-    KeyRestoreRequest, LeftOutObject, OpenedBackup, RestoreSource, RestoreTarget,
+    LeftOutObject, OpenedBackup,
 };
 pub use client::{Answer, ClientRequest};
 pub use declaration::{RequestInfo, Route, Senders};
@@ -90,14 +91,12 @@ pub use objects::call::{
     StreamId, StreamStep, Ticket,
 };
 pub use objects::create::{Batch, BatchPart, Condition, CreateMethod, Persistence};
+pub use objects::key_adoption::{AdoptionOutcome, AdoptionRow, KeyAdoptionAnswer, KeyAdoptionRequest};
 pub use objects::key_copy::{
     CopiedObject, CopyAnswer, CopyCeremony, CopyRecipient, CopyRequest, CopySummary, CopyTarget,
     KeyCopyAnswer, KeyCopyRequest,
 };
-pub use objects::key_management::{
-    AdoptionOutcome, AdoptionRow, DeletedObject, KeyAdoptionAnswer, KeyAdoptionRequest, KeyLocks,
-    KeyManagement, unextractable,
-};
+pub use objects::key_management::{DeletedObject, KeyLocks, KeyManagement, unextractable};
 pub use objects::slot::{
     CreatedObject, GrantedPartition, KeyRef, PinState, Sealed, SlotAnswer, SlotInfo, SlotReply, SlotRequest,
 };

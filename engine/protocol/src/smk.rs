@@ -1,8 +1,6 @@
 //! The rotation of the SMK: the request that begins it, its status, and the steps between members. A locked group
 //! replaces its SMK in a ceremony, whose request and answer an operator carries to the holder of the recovery key.
 
-pub(crate) use client_requests;
-
 use std::collections::BTreeSet;
 
 use keyraft_core::clock::UnixMillis;
@@ -30,6 +28,7 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
     /// The status or a ceremony of a locked group.
     Lock(request: LockRequest) = 48 => request.info();
 }}}
+pub(crate) use client_requests;
 
 /// The generations of the SMK, as one member knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,10 @@
 pub use crate::access::management::constructors::*;
 pub use crate::approvals::constructors::*;
 pub use crate::backups::constructors::*;
+pub use crate::backups::restore::constructors::*;
 pub use crate::client::constructors::*;
 pub use crate::diagnostics::constructors::*;
-pub use crate::objects::key_management::constructors::*;
+pub use crate::objects::key_adoption::constructors::*;
 pub use crate::smk::constructors::*;
 use crate::{Answer, ApiError, ClientRequest, ComparisonRow, ComparisonTotals, Topology};
 use keyraft_core::domain::MemberId;

@@ -8,8 +8,6 @@
 mod changes; // what is declared about an operator's stored change
 pub(crate) mod management; // host configurations, partitions, clients and operators
 
-pub(crate) use client_requests;
-
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::Feature::Base;
 use keyraft_core::domain::{ApplicationName, ClusterEpoch, Fingerprint, HostConfig, LogIndex, MemberId};
@@ -96,6 +94,7 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
     KmipAuthority(request: KmipAuthorityRequest) = 47 => request.info(),
         fn kmip_authority -> Vec<Vec<u8>> { Answer::KmipAuthorities(certificates) => certificates };
 }}}
+pub(crate) use client_requests;
 
 // What the group tells an application about itself: its members, and the application's host configuration.
 

@@ -7,8 +7,6 @@
 pub(crate) mod status; // the status of a group, and whether a member shares its state
 pub(crate) mod telemetry; // the health and the recent activity of members
 
-pub(crate) use client_requests;
-
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -96,6 +94,7 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
     DependentApplications = 41 => diagnostic(Base),
         fn dependent_applications -> Vec<DependentApplication> { Answer::DependentApplications(rows) => rows };
 }}}
+pub(crate) use client_requests;
 
 // Which members have which objects, and the keys and mechanisms that only some members have.
 

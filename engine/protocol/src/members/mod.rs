@@ -7,8 +7,6 @@
 pub(crate) mod join; // requests of joining members
 pub(crate) mod requests; // requests between members
 
-pub(crate) use client_requests;
-
 use std::net::IpAddr;
 
 use keyraft_core::domain::option_table::OPTIONS;
@@ -149,6 +147,7 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
     Addresses = 28 => diagnostic(Base),
         fn addresses -> Vec<VirtualAddress> { Answer::Addresses(rows) => rows };
 }}}
+pub(crate) use client_requests;
 
 impl AuditDetails {
     pub(crate) fn of_option(option: GroupOption) -> Self {

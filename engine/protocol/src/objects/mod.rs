@@ -7,6 +7,7 @@
 
 pub(crate) mod call; // the sender of a call, its route and its approval
 pub(crate) mod create; // the functions that create objects
+pub(crate) mod key_adoption; // `key adopt`
 pub(crate) mod key_copy; // copies between groups
 pub(crate) mod key_management; // what only operators do with objects
 pub(crate) mod slot; // requests to the virtual slot, and their answers
