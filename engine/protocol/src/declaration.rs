@@ -19,6 +19,19 @@
 //!
 //! Only a request that stands directly in `ClientRequest` has a number, because those come from many files. In the
 //! enums within it, the order of the rows is the wire format.
+//!
+//! # Adding a request
+//!
+//! First look for a request that does nearly the same, and extend it.
+//!
+//! 1. Add the row at the end of the feature's own enum, such as `BackupRequest`. If the feature has none, add it to its
+//!    `client_requests`, with the next free number. A request between members is a row in
+//!    `engine/protocol/src/members/requests.rs`.
+//! 2. Add the answer at the end of its enum.
+//! 3. Build the workspace. The compiler asks for the arm in `engine/src/requests` that executes the request. For a call to
+//!    the virtual slot, it also asks for its audit record, because only the member knows the objects that it concerns.
+//! 4. Add a sample to `tests/tests/fuzz/wire.rs`. Try the request against each role in
+//!    `tests/tests/group/access/partition_table`, and give it a place in `tests/tests/group/access/effects`.
 
 use crate::{AuditDetails, Change, Guarded, InDoubt};
 use keyraft_core::domain::{Feature, GuardedAction, PartitionId};

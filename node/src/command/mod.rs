@@ -16,6 +16,18 @@
 //!
 //! `run` gets its requests from the caller, and opens no connection to this member itself. So the fault tester executes the
 //! same commands at simulated members.
+//!
+//! # Adding a command
+//!
+//! 1. Name it by the verbs in docs/reference/command-line.md, and write it beside the other verbs of its noun. The comments
+//!    of its arguments become the help. Its `Action` has its task, its examples and the code that runs, and a `question`
+//!    if it cannot be undone.
+//! 2. Add one line to the list in this file, or for a verb of `key` in `key/mod.rs`. A verb of another noun is a variant in
+//!    the file of that noun.
+//! 3. Run it in a script in `tests/tests/group/commands/json_fields`, once for each situation in which its JSON has
+//!    different fields. Record the fields, as you would for a new field of any command, with
+//!    `KEYRAFT_UPDATE_SCRIPTS=1 cargo test --workspace --test group json_fields`. A recorded field is never removed, and
+//!    keeps its type.
 
 #[macro_use]
 mod action; // what a command consists of

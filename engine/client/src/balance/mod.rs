@@ -9,6 +9,10 @@
 //! A client sees only its own calls. The default policy therefore compares two random members, so that many clients
 //! do not all choose the same one. A readmitted member gets a share that grows slowly, and a retry budget keeps
 //! retries from multiplying the load of a group that is already overloaded.
+//!
+//! To add a policy, implement `Policy` in `policies.rs`, and give `Ranking` a variant, its name for `client.toml`, and its
+//! constructor. Name it in the comment of `ranking` in `engine/client/src/config/file.rs`, and generate
+//! docs/reference/configuration.md.
 
 mod budget; // limits retries
 mod burst; // keeps the calls of a single busy caller at one member

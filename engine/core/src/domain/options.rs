@@ -1,4 +1,13 @@
 //! The options of a group. The order of the variants is the log format.
+//!
+//! # Adding an option
+//!
+//! 1. Add a field to [`Options`], a variant at the end of [`GroupOption`], and its line in `set`. The field's default is
+//!    the safe value, also for groups that are upgraded. If earlier releases behaved otherwise, the changelog has the
+//!    upgrade step.
+//! 2. Add a row with its name and meaning to `engine/core/src/domain/option_table.rs`. The commands use this table.
+//! 3. Add a row to `engine/core/src/compat/options.rs`, with the next number, and a feature that no release has.
+//! 4. Read the option with `state.options()` wherever it has an effect, and generate docs/reference/configuration.md.
 
 use serde::{Deserialize, Serialize};
 

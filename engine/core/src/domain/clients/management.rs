@@ -1,4 +1,17 @@
-//! Changes to host configurations, to the applications that use them, and to the list of operators.
+//! The changes of an operator: to host configurations, to the applications that use them, and to the list of operators.
+//!
+//! # Adding a change
+//!
+//! An operator's change is a variant of [`ManagementChange`], or of an enum in it. Existing code then sends, authorizes and
+//! audits the change, and applies it exactly once. For example, to add a setting of a partition:
+//!
+//! 1. Add a variant at the end of `PartitionChange`, with its label and detail, and give it a feature in
+//!    `engine/core/src/compat/features.rs`.
+//! 2. Add the field and apply the change in `engine/state/src/partitions/mod.rs`, and give the field a number in
+//!    `engine/state/src/released/checkpoint.rs`.
+//! 3. Send it from the command's file in `node/src/command`.
+//! 4. Add a sample to `engine/state/src/tests/scripts.rs`, run
+//!    `KEYRAFT_UPDATE_SCRIPTS=1 cargo test --workspace --lib scripts`, and check that existing lines have not changed.
 
 use crate::domain::host_config::HostConfig;
 use crate::domain::host_config::HostConfigEdit;

@@ -37,6 +37,9 @@
 //! If the members do not send it yet, ask for it in `gather.rs`. One line in [`Facts`] puts it into the JSON. If it needs
 //! a person, a rule in `problems.rs` makes it a finding or a note, which the text, the JSON, the library, its events and
 //! the dashboard all show without further code.
+//!
+//! A metric is one row in `engine/src/telemetry/status.rs`. Add the fact and its metric to the comparison in
+//! `node/src/status/tests/agreement.rs`.
 
 mod dependencies; // the keys and applications that depend on some of the members
 mod facts; // what the report states without judging it

@@ -1,5 +1,16 @@
 //! The supported key types, and everything that depends only on the type and size of a key. Their mechanisms
-//! are in [`mechanism_table`](crate::domain::mechanism_table). To add a type, see CONTRIBUTING.md.
+//! are in [`mechanism_table`](crate::domain::mechanism_table).
+//!
+//! # Adding a type
+//!
+//! 1. Describe its parameter sets as `post_quantum.rs` does. Add a variant at the end of [`KeyAlgorithm`], and an example
+//!    of each size to `supported`. Members test at their start whether their token supports it.
+//! 2. Give it a feature in `engine/core/src/compat/features.rs`. Until the group has that feature, members must neither
+//!    announce the type (`TokenCapabilities::at_level`) nor create its keys.
+//! 3. Add its mechanisms to the table, which determines the usages that a key can have. Add the lengths of their inputs to
+//!    `engine/core/src/domain/tokens/input_lengths.rs`.
+//! 4. Build the workspace. The compiler reports the other places that need the new variant.
+//! 5. Run the contract tests on both kinds of token: `cargo test --workspace --test token_contract`.
 
 mod curve; // the curves of ECDSA and ECDH
 mod hmac; // secrets for one HMAC
