@@ -58,7 +58,7 @@ macro_rules! function {
     };
     ($name:ident [$session:ident: Session[$($active:ident $(($kind:ident))?),+], $($more:tt)*] $body:expr) => {
         function!(@ [$name with_operations
-            [$session, &[$(Active::$active $(($crate::operation::OperationKind::$kind))?),+],]
+            [$session, &[$(super::entry::Active::$active $(($crate::operation::OperationKind::$kind))?),+],]
             [$session] [$session: CK_SESSION_HANDLE,] [] []] [$($more)*] $body);
     };
     ($name:ident [$module:ident: Module, $($more:tt)*] $body:expr) => {
