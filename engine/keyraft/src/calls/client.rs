@@ -10,11 +10,18 @@ use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_client::protocol::{ApiError, SecretBytes};
 use keyraft_client::topology::ServerList;
 use keyraft_client::{CallError, Sockets};
+#[cfg(feature = "hsm-member")]
+use keyraft_client::{
+    clock::Clock,
+    protocol::{Answer, ClientRequest},
+};
 use parking_lot::{Condvar, Mutex};
 use zeroize::Zeroizing;
 
 use super::worker_pool::WorkerPool;
 use crate::error::{Error, fill_random};
+#[cfg(feature = "hsm-member")]
+use crate::member::local_member::LocalMember;
 use crate::values::long_polls::LongPolls;
 
 /// A longer timeout, such as `Duration::MAX`, could not be added to the present time.
@@ -122,14 +129,6 @@ impl Drop for LoginTurn<'_> {
 }
 
 // How requests reach the group: over sockets, directly if a member runs in this process, or as a command chooses.
-
-#[cfg(feature = "hsm-member")]
-use crate::member::local_member::LocalMember;
-#[cfg(feature = "hsm-member")]
-use keyraft_client::{
-    clock::Clock,
-    protocol::{Answer, ApiError, ClientRequest},
-};
 
 #[cfg(feature = "hsm-member")]
 type Answering = std::pin::Pin<Box<dyn Future<Output = Result<Answer, ApiError>> + Send>>;
