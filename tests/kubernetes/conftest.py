@@ -1,4 +1,13 @@
-"""dev/kubernetes.sh starts these tests."""
+"""dev/kubernetes.sh starts these tests.
+
+They need root and micromamba, and take about twenty minutes on two cores. `HELM_VERSION` selects another Helm.
+The API server, controller manager and scheduler are real. There is no kubelet: each scheduled pod starts in Linux
+namespaces, and `fsGroup`, the cluster's DNS, and kubectl's `exec`, `logs` and `port-forward` are imitated.
+
+An application signs and writes without a failed call through a rolling upgrade, a rolling restart, a lost volume, and
+scaling from three members to five and back. The tests also cover evictions, a missing quorum, backups, the recoveries
+from lost volumes, and the KMS plugin with etcd 3.4.16.
+"""
 
 import os
 

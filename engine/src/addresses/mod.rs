@@ -10,6 +10,9 @@
 //! primary counts the lease from the arrival of the request, which is later. So the process may be stopped or killed
 //! between any two of these steps.
 //!
+//! The holder marks the address as `deprecated`, so that its own connections do not use it. The address's interface
+//! counts for the choice of the primary, like one in `member.monitored_interfaces`.
+//!
 //! # Leases
 //!
 //! Leases are not recorded in the log. Every 0.2 s, each member that is a candidate for an address tells the primary

@@ -13,6 +13,14 @@
 //! With distribution by source, a table keeps each source at its member. The members copy their entries to each other
 //! with their heartbeats, and not through the log. A use must not need a quorum, and a lost entry only means that a
 //! source gets another member.
+//!
+//! A source is one process of a client, and not an IP address, because the applications behind a load balancer would
+//! all have the same one. A member remembers up to 100,000 sources, each for 10 minutes after its last call. Beyond
+//! that, the client with the most sources loses its least recently used one. Entries are copied only with the option
+//! `session_pickup`, at no more than 1 MB/s, so a source that is older than 30 s keeps its member.
+//!
+//! In the mode `active-passive`, a former primary serves until it hears its successor. A member that hears no
+//! primary, while an earlier one in election order still does, begins to serve after 2.7 s.
 
 mod relay; // one attempt of a relayed call
 mod source_table; // the member of each source, and its copies at other members

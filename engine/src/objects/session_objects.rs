@@ -1,5 +1,8 @@
 //! Session objects. The module keeps each in encrypted form, and sends it to a member that does not know its name. So a
 //! member may forget any of them at any time.
+//!
+//! That form is encrypted under a generation. After a rotation, the module has one of its objects encrypted again
+//! each time the application uses a key. For that, each member keeps the last eight retired generations in memory.
 
 use super::call::SlotError;
 use crate::context::{Context, internal};

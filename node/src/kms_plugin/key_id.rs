@@ -1,4 +1,7 @@
 //! The id by which the API server notices that it needs a new data key. Pure.
+//!
+//! The id of an earlier version returns only if the same backup is restored twice, or if a plugin starts while the
+//! members that it reaches lack the newest version.
 
 use keyraft::KeyVersion;
 use keyraft_core::domain::ClusterEpoch;

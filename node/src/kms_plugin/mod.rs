@@ -1,4 +1,8 @@
 //! `keyraft kms-plugin`: lets a Kubernetes API server encrypt its data keys with a key ring.
+//!
+//! The plugin reports that it is healthy only after the newest version has encrypted and decrypted a test message. It
+//! ends each call shortly before the API server's timeout, so that both logs have the cause. It replaces the socket
+//! of a killed plugin, and refuses that of a running one. After SIGTERM, it gives its calls 5 seconds to finish.
 
 mod key_id; // what the API server knows a key by (pure)
 pub mod messages; // the messages of KMS v2

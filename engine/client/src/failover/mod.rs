@@ -11,6 +11,10 @@
 //! to a change was lost, a later refusal does not prove that nothing happened, so the result is reported as unknown.
 //! A request under which members were lost may have crashed them, so it goes to only a limited number. And an answer
 //! from a member without a quorum may be outdated, so the other members are asked before the caller gets it.
+//!
+//! A search that no quorum has confirmed goes to all known members, and waits until it gives up on the silent ones.
+//! The caller gets the first confirmed result, or else that of the member with the newest state. Before an empty
+//! result is reported, the members outside the host configuration are asked too.
 
 mod hedge; // a second attempt while the first member is silent
 mod io; // how requests reach members

@@ -41,6 +41,11 @@
 //! members' tokens need no function beyond those that replication uses. The request is encrypted and authenticated with
 //! the current envelope key. An operator can get that key only with the recovery key, so the request proves that its
 //! sender has it. Without this proof, any operator could submit a wrapped key with different attributes.
+//!
+//! # Interruptions
+//!
+//! A member drops an unfinished backup 10 s after its connection has ended, and after an hour. It also drops one that
+//! holds up an erasure and was not read for 30 s.
 
 mod objects; // lists its objects, and wraps them for the running group
 

@@ -33,6 +33,13 @@
 //! - A survivor gets its identity first. That locks the old members out, so one epoch never has two primaries. A member
 //!   whose identity is ahead of its store does not start, and repeating the command finishes the change.
 //! - A restored member gets its identity last. An interrupted restore leaves no member, and begins again.
+//!
+//! # The earlier epoch
+//!
+//! Applications may remember the ids of lost objects and partitions, so new ids begin after a random gap. Two
+//! restores of one backup give their members the same ids, which does no harm, because members are recognized by
+//! their keys. A restored group calls the addresses of its old members, to notice those that still run. The verdict
+//! of such a member does not change, because the caller cannot prove its claim.
 
 mod new_token; // the keys, from the recovery key
 mod survivor; // the state, from a member's store

@@ -2,6 +2,11 @@
 //!
 //! Invariants: an object is kept from the entry that deletes it, so it is also in `objects`, with the same envelope,
 //! until that is finalized. It stays kept until a restore is finalized, and nothing else removes it meanwhile.
+//!
+//! All deletions by `keyraft key delete` count as those of one client, and all deletions by operators' programs as
+//! those of another. At a limit, only objects that the deleting client has also created are erased, and none that was
+//! ever protected, or that `keyraft key delete` has deleted. From half of a partition's or the group's limit, that
+//! begins as soon as a client has more than 100 kept objects, or more than 256 KiB of them.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -4,6 +4,8 @@
 //! Each object has a wrapping key of its own, which is wrapped for every recipient under a key from ECDH with a new
 //! ephemeral pair. So no token holds a key that another token has too. The recipients are taken as given: the caller
 //! has verified the MAC of their list, or write access to a store would add one.
+//!
+//! A rotation rewraps only the object keys, so a token can do that even for a key whose type it does not support.
 
 use super::cloning_key::{WRAPPING_KEY, agree};
 use super::known_key::generate_object_key;
