@@ -278,7 +278,7 @@ async fn author(client: Requests<'_>, global: &Global, options: &AuditVerify) ->
         };
         return find_member(client, options.member.as_ref().ok_or_else(missing)?).await;
     }
-    let identity = data_dir::load(&Config::load(&global.config)?.data);
+    let identity = data_dir::load(&Config::load(&global.config)?.member.dir);
     Ok(identity.map_err(|error| CommandError::refused(error, ""))?.member)
 }
 
@@ -290,7 +290,7 @@ fn directory(global: &Global, copy: Option<&PathBuf>) -> Result<PathBuf> {
             "an audit log is read from its files, and this machine has no member",
             "add --all, run this on the member's machine, or name a copy of its directory 'audit' with --dir",
         )),
-        None => Ok(audit::directory(&Config::load(&global.config)?.data)),
+        None => Ok(audit::directory(&Config::load(&global.config)?.member.dir)),
     }
 }
 
