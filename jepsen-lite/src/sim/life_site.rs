@@ -15,9 +15,10 @@ use crate::workload::mark;
 use clap::Parser;
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture, join_all};
+use keyraft_client::operator_folder::CERTIFICATE;
 use keyraft_core::domain::{Fingerprint, Name, Release};
 use keyraft_engine::member::{InitGroup, RecoveryPlan, VerifiedBackup, data_dir};
-use keyraft_engine::transport::{Caller, JoinConnector, JoinTarget};
+use keyraft_engine::transport::{Caller, JoinConnector, JoinTarget, pki};
 use keyraft_node::cli::Cli;
 use keyraft_node::command::Command;
 use keyraft_node::command::backup::{BackupCommand, compare_backups};
@@ -26,6 +27,7 @@ use keyraft_node::command::diagnose::status::status_view;
 use keyraft_node::encoding::from_pem;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::{MemberClient, Requests};
+use keyraft_node::output::CommandOutput;
 use keyraft_protocol::{ApiError, FailureKind};
 use keyraft_token::RecoveryKey;
 use serde_json::{Value, json};
@@ -81,6 +83,17 @@ fn read_key(files: &[PathBuf]) -> RecoveryKey {
     RecoveryKey::from_der(&der).expect("the life has written a key")
 }
 
+/// The caller that the certificate in an operator's folder proves.
+fn operator_in(folder: &Path) -> Caller {
+    let file = std::fs::read(folder.join(CERTIFICATE)).expect("the operator was added");
+    let subject = from_pem(&file).and_then(|(_, certificate)| pki::cert_subject(&certificate).ok());
+    let caller = subject.and_then(|subject| match subject {
+        pki::CertSubject::Operator(operator) => Some(Caller::Operator(operator.name, operator.tls)),
+        _ => None,
+    });
+    caller.expect("the certificate is an operator's")
+}
+
 fn refused(why: impl std::fmt::Display) -> CommandError {
     CommandError::new(Exit::Refused, why, "")
 }
@@ -98,6 +111,50 @@ impl SimulatedSite {
         Ok(site)
     }
 
+    /// Gives the machine's next member this name.
+    pub fn set_name(&mut self, machine: usize, name: &str) {
+        self.simulation.machines[machine].config.name = name.into();
+    }
+
+    /// Runs any command on a machine, also one that no life draws. With `--operator`, it uses a connection to this machine's
+    /// member that the operator has kept open, because the simulation has no TLS.
+    ///
+    /// # Errors
+    /// The command has failed.
+    pub fn execute(&mut self, machine: usize, cli: &Cli) -> Result<CommandOutput, CommandError> {
+        let root = Caller::Local { uid: 0, pid: None, is_operator: true };
+        let connection = self.connection(machine, cli.global.operator.as_deref().map_or(root, operator_in));
+        self.execute_through(machine, &connection, cli)
+    }
+
+    fn connection(&self, machine: usize, caller: Caller) -> MemberClient {
+        let network = self.simulation.network.clone();
+        MemberClient::new(move |request, limit| {
+            send_as(caller.clone(), network.clone(), machine, request, limit)
+        })
+    }
+
+    fn execute_through(
+        &mut self,
+        machine: usize,
+        member: &MemberClient,
+        cli: &Cli,
+    ) -> Result<CommandOutput, CommandError> {
+        if let Some(task) = self.offline_task(machine, &cli.command) {
+            return self.run_offline(machine, task).map(|json| CommandOutput::new("", json));
+        }
+        let client = Requests::new(member, cli.global.deadline());
+        match &cli.command {
+            Command::Ceremony(CeremonyCommand::Answer(options)) => {
+                block_on(self, answer_ceremony(options, true))
+            }
+            Command::Backup(BackupCommand::List { options, compare: Some(other), current_recovery_key }) => {
+                compare_backups(options, other, current_recovery_key)
+            }
+            command => block_on(self, command.execute(client, &cli.global)),
+        }
+    }
+
     /// None for a command that needs no stopped member.
     fn offline_task(&self, index: usize, command: &Command) -> Option<BoxFuture<'static, Offline>> {
         let machine = &self.simulation.machines[index];
@@ -107,7 +164,9 @@ impl SimulatedSite {
         Some(match command {
             Command::Init(_) if machine.formation.is_some() => machine.form_task().map(plain).boxed(),
             Command::Init(options) => {
-                let group = new_group(&options.label, options.lock.locked, options.lock.accept_token.clone());
+                let mut group =
+                    new_group(&options.label, options.lock.locked, options.lock.accept_token.clone());
+                group.recovery_key.take_if(|_| options.recovery_key.is_none());
                 machine.init_task(group).map(plain).boxed()
             }
             Command::Join(options) => machine
@@ -208,10 +267,7 @@ impl Site for SimulatedSite {
     }
 
     fn application_connection(&self, machine: usize, name: &Name) -> Option<MemberClient> {
-        let (network, caller) = (self.simulation.network.clone(), Caller::Application(name.clone()));
-        Some(MemberClient::new(move |request, limit| {
-            send_as(caller.clone(), network.clone(), machine, request, limit)
-        }))
+        Some(self.connection(machine, Caller::Application(name.clone())))
     }
 
     fn run(&mut self, mut task: LocalBoxFuture<'_, ()>) {
@@ -235,21 +291,8 @@ impl Site for SimulatedSite {
             .into_iter()
             .chain(arguments.iter().map(String::as_str));
         let cli = Cli::try_parse_from(words).expect("the steps use valid command lines");
-        if let Some(task) = self.offline_task(machine, &cli.command) {
-            return self.run_offline(machine, task);
-        }
         let socket = self.socket(machine);
-        let client = Requests::new(&socket, cli.global.deadline());
-        let output = match &cli.command {
-            Command::Ceremony(CeremonyCommand::Answer(options)) => {
-                block_on(self, answer_ceremony(options, true))
-            }
-            Command::Backup(BackupCommand::List { options, compare: Some(other), current_recovery_key }) => {
-                compare_backups(options, other, current_recovery_key)
-            }
-            command => block_on(self, command.execute(client, &cli.global)),
-        };
-        Ok(output?.json)
+        Ok(self.execute_through(machine, &socket, &cli)?.json)
     }
 
     fn statuses(&mut self, machines: &[usize], limit: Duration) -> Vec<Option<Value>> {
