@@ -17,6 +17,7 @@ mod members; // joins and removals
 mod regressions; // defects that were found once
 mod rollback; // a majority that comes back from snapshots
 mod rotation; // the rotation of the SMK
+mod scripts; // commands with their recorded output
 mod scrub; // the scrub in the background
 mod service_modes; // active-passive and distributed
 mod sites; // clusters of members
