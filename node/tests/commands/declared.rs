@@ -8,11 +8,8 @@ use serde_json::{Value, json};
 const SAMPLE: &str = include_str!("declared.toml");
 
 fn member_with(file: &str) -> Member {
-    start_with(Member::new(), "", file)
-}
-
-fn start_with(mut member: Member, options: &str, file: &str) -> Member {
-    member.json(&format!("init --create-token --token-so-pin-file so-pin {options}"));
+    let mut member = Member::new();
+    member.json("init --create-token --token-so-pin-file so-pin");
     member.serve();
     declare(&member, file);
     member
@@ -133,16 +130,6 @@ fn no_file_replaces_or_loses_a_key() {
     member.expect_error("key delete own --partition tls", 4, "protected");
     assert_eq!(member.json("partition show tls")["keep_deleted_seconds"], 30 * 86_400);
     member.json("key restore kept --partition bin");
-}
-
-#[test]
-fn run_that_fails_halfway_says_what_it_has_changed() {
-    let member = member_with("[partitions.p]\nquotas.bytes = 10\nkeys.k.type = 'aes:128'");
-    let output = member.run("apply f.toml", b"");
-    let [changes, error] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
-    assert_eq!(output.status.code(), Some(4));
-    assert!(changes.contains("create partition p") && !changes.contains("create key"), "{changes}");
-    assert!(error.contains("only in part: cannot create key p/k") && !error.contains("Nothing"), "{error}");
 }
 
 #[test]
@@ -267,33 +254,6 @@ fn no_key_is_generated_where_one_has_left_unless_the_file_names_it() {
     assert_eq!(member.json("apply f.toml")["changes"][0]["kind"], "key-ring");
 }
 
-#[test]
-fn revoked_tls_key_returns_only_if_the_file_names_it_and_only_once() {
-    let key = rcgen::KeyPair::generate().expect("generates");
-    let request = rcgen::CertificateParams::default().serialize_request(&key).expect("signs");
-    let csr = to_pem("CERTIFICATE REQUEST", request.der());
-    let file = format!(
-        "[clients.web]\ngrants = [{{ partition = 'default', role = 'user' }}]\ncsr = '''\n{csr}'''\n"
-    );
-    let member = member_with(&file);
-    member.json("apply f.toml");
-    member.json("client remove web");
-    let offer = offered_replacement(&member, "this TLS key was revoked");
-    declare(&member, &file.replace("clients.web", "clients.renamed"));
-    member.expect_error("apply f.toml", 4, "this TLS key was revoked");
-    assert_eq!(member.json("client list")["clients"], json!([]));
-
-    declare(&member, &format!("{file}{offer}"));
-    member.json("apply f.toml");
-    assert_eq!(member.json("apply f.toml")["differs"], false);
-    member.json("client remove web");
-    member.expect_error("apply f.toml", 4, "this TLS key was revoked");
-
-    member.json("client add web --out web");
-    declare(&member, &format!("{file}replaces = {}", member.json("client show web")["key"]));
-    member.expect_error("apply f.toml", 4, "this TLS key was revoked");
-}
-
 /// The exit code, and the only JSON document on standard output.
 fn report(member: &Member, line: &str) -> (Option<i32>, Value) {
     let output = member.run(&format!("--json {line}"), b"");
@@ -315,141 +275,6 @@ fn new_request() -> String {
 
 fn run_all(member: &Member, lines: &str) {
     lines.split("; ").for_each(|line| drop(member.json(line)));
-}
-
-#[test]
-fn client_whose_key_a_limited_operator_may_have_gets_no_further_partition() {
-    let member = member_with("");
-    let csr = new_request();
-    fs::write(member.path("own.csr"), &csr).expect("writes");
-    run_all(
-        &member,
-        "partition create shop; partition create pay; operator add team --partition shop --out team; \
-         --operator team client add added --partition shop --out 1; client add taken --partition shop --out 2; \
-         --operator team client add taken --replace --out 3; --operator team client add renewed --partition shop --out 4; \
-         --operator team client renew renewed --csr own.csr --out 5; client add honest --partition shop --out 6; \
-         operator remove team",
-    );
-    assert_eq!(member.json("client show added")["added_by"], "operator:team");
-    let file = |more: [&str; 3]| {
-        let table = |name, more| {
-            format!("[clients.{name}]\ngrants = [{{ partition = 'pay', role = 'user' }}]\n{more}\n")
-        };
-        let renewed = format!("csr = '''{csr}'''\n{}", more[2]);
-        let tables = [("added", more[0]), ("taken", more[1]), ("renewed", &renewed), ("honest", "")];
-        format!(
-            "[partitions.shop]\n[partitions.pay]\n{}",
-            String::from_iter(tables.map(|(name, more)| table(name, more)))
-        )
-    };
-    let is_granted = |name| member.json(&format!("client show {name}"))["grants"] == json!({"pay": "user"});
-    declare(&member, &file([""; 3]));
-    for _ in 0..2 {
-        member.expect_error("apply f.toml --prune --out out", 4, "operator:team of other partitions");
-        assert_eq!(["added", "taken", "renewed", "honest"].map(is_granted), [false, false, false, true]);
-    }
-    let key_of = |name| format!("tls_key = {}", member.json(&format!("client show {name}"))["key"]);
-    declare(&member, &file([&key_of("added"), &key_of("added"), "overlap = '0s'"]));
-    member.expect_error("apply f.toml --prune", 4, "clients.taken.tls_key");
-    assert_eq!(["added", "taken", "renewed"].map(is_granted), [true, false, true]);
-    assert_eq!(member.json("client show renewed")["overlap_ends"], Value::Null);
-}
-
-#[test]
-fn revocations_come_first_and_all_requests_are_opened_together() {
-    let grants = |partitions: &[&str]| {
-        let tables = partitions.iter().map(|it| format!("{{ partition = '{it}', role = 'user' }},"));
-        format!("login = 'certificate'\ngrants = [{}]\n", String::from_iter(tables))
-    };
-    let member = Member::new();
-    member.json("recovery-key create --out vault");
-    let member = start_with(
-        member,
-        "--recovery-key vault/recovery.pem",
-        &format!(
-            "[partitions.ca]\n[partitions.dns]\n[partitions.web]\n[clients.app]\n{}[clients.ocsp]\n{}[clients.old]\n{}\
-         [clients.'uid:7']\ngrants = [{{ partition = 'ca', role = 'user' }}]",
-            grants(&["web"]),
-            grants(&["ca", "dns", "web"]),
-            grants(&["ca"]),
-        ),
-    );
-    run_all(
-        &member,
-        "partition create ca; partition create dns; partition create web; client add leaked --partition web --out 1; \
-         client add old --partition web --out 2; operator add ann --out ann; operator add bob --out bob; \
-         approval set --required 1 --approvers ann,bob --partition ca",
-    );
-    let rule = "approval set --required 1 --approvers ann,bob --partition dns";
-    let approve = |id: &Value| member.json(&format!("--operator ann approval approve {id}"));
-    approve(&report(&member, rule).1["request"]);
-    member.json(rule);
-
-    let line = "apply f.toml --prune --out out";
-    let (code, first) = report(&member, line);
-    let made = [
-        "remove grant old",
-        "remove grant uid:7",
-        "remove client leaked",
-        "create client app",
-        "change client old",
-    ];
-    assert_eq!((code, changes(&first)), (Some(16), made.map(String::from).into()));
-    let remaining = first["remaining"].as_array().expect("is a list");
-    let waiting =
-        Vec::from_iter(remaining.iter().map(|it| (it["change"]["name"].clone(), it["request"].is_u64())));
-    let expected = [("ocsp", true), ("ocsp", true), ("ocsp", false), ("old", true), ("uid:7", true)];
-    assert_eq!(waiting, expected.map(|(name, has_request)| (json!(name), has_request)));
-    // A grant that is approved before its client waits for it.
-    approve(&remaining[1]["request"]);
-    member.expect_error(line, 16, "also remains: create grant ocsp: user of dns");
-    [0, 3, 4].into_iter().for_each(|at| drop(approve(&remaining[at]["request"])));
-    assert_eq!(member.json(line)["remaining"], json!([]));
-    assert_eq!(
-        member.json("client show ocsp")["grants"],
-        json!({"ca": "user", "dns": "user", "web": "user"})
-    );
-    assert_eq!(member.json("approval list")["requests"], json!([]));
-}
-
-#[test]
-fn failures_stop_only_the_changes_that_depend_on_them() {
-    let member = member_with(
-        "[partitions.a]\ninitial_pin_file = 'none'\nkeys.twice.type = 'aes:128'\nkeys.new.type = 'aes:128'\n\
-         [partitions.b]\nquotas.bytes = 10\nkeys.k = { type = 'aes:128', audit_uses = true }\n\
-         [partitions.c]\nkeys.k.type = 'aes:128'\n\
-         [clients.web]\ngrants = [{ partition = 'a', role = 'user' }, { partition = 'c', role = 'user' }]",
-    );
-    run_all(
-        &member,
-        "partition create a; client add leaked --out leaked; key create aes:128 --label twice --partition a; \
-         key create aes:128 --label twice --partition a --allow-duplicate",
-    );
-    let (code, run) = report(&member, "apply f.toml --prune");
-    let made = [
-        "remove client leaked",
-        "create key a/new",
-        "create partition b",
-        "create partition c",
-        "create key c/k",
-    ];
-    assert_eq!((code, changes(&run)), (Some(4), made.map(String::from).into()));
-    let reasons = [
-        "line 3: partitions.a.keys.twice: several keys",
-        "line 2: partitions.a.initial_pin_file",
-        "cannot create key b/k",
-        "waits for an earlier change",
-        "line 10: clients.web: a new client needs a TLS key",
-        "waits for an earlier change",
-    ];
-    assert_eq!(run["remaining"].as_array().map(Vec::len), Some(reasons.len()), "{run}");
-    let error = String::from_utf8(member.run("apply f.toml --prune", b"").stderr).expect("is text");
-    for (at, reason) in reasons.into_iter().enumerate() {
-        assert!(
-            run["remaining"][at]["reason"].to_string().contains(reason) && error.contains(reason),
-            "{run}\n{error}"
-        );
-    }
 }
 
 #[test]
@@ -564,11 +389,4 @@ fn key_that_is_replaced_during_a_run_gets_no_grant_and_a_missing_partition_stops
         (Some(4), ["create partition pay", "create pin pay"].map(String::from).into())
     );
     assert_eq!(member.json("client show web")["grants"], json!({"shop": "user"}));
-}
-
-#[test]
-fn error_does_not_repeat_a_pin_in_place_of_its_file() {
-    let output = member_with("").run("apply -", b"[partitions.a]\ninitial_pin_file = 73915528\n");
-    let text = String::from_utf8_lossy(&output.stderr);
-    assert!(text.contains("line 2: invalid value, expected") && !text.contains("73915528"), "{text}");
 }

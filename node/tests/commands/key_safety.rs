@@ -30,51 +30,6 @@ fn keys_are_moved_protected_deleted_and_restored_only_as_intended() {
     assert!(column(&member, "key list --deleted", "object").is_empty());
 }
 
-#[test]
-fn deletion_of_a_version_says_that_its_ring_may_stop_encrypting() {
-    let mut member = Member::new();
-    member.json("init --create-token --token-so-pin-file so-pin --label test --group-pin-file group-pin");
-    member.serve();
-    member.json("key-ring create orders");
-    member.json("key-ring rotate orders");
-    let newest = column(&member, "key list", "object").remove(1);
-    let [_, stderr] = texts(&member, &format!("key delete {newest}"));
-    assert!(stderr.contains("encrypts nothing until you run 'keyraft key-ring rotate orders'"), "{stderr}");
-}
-
-#[test]
-fn restores_and_imports_agree_on_which_keys_exist() {
-    let mut member = Member::new();
-    member.json("recovery-key create --out in");
-    member.json("init --create-token --token-so-pin-file so-pin --recovery-key in/recovery.pem");
-    member.serve();
-    member.json("key create aes:256 --label web");
-    let pair = column(&member, "key create ec:p256 --label pair", "object");
-    member.wait_for_status(|status| status["backup"]["recovery_key"] == true);
-    member.json("backup create keys.backup");
-    let restore =
-        |key: &str| format!("backup restore keys.backup --recovery-key in/recovery.key --key {key}");
-
-    member.json("key delete web");
-    member.json("key create ec:p256 --label web");
-    member.expect_error("key create aes:256 --label web", 4, "--allow-duplicate");
-    member.expect_error(&restore("web"), 4, "now has its label");
-    member.json(&restore("web --allow-duplicate"));
-    for half in pair {
-        member.json(&format!("key delete id:{half}"));
-        member.json(&restore("pair"));
-        assert_eq!(column(&member, "key list --label pair", "label"), ["pair", "pair"]);
-    }
-
-    // These secrets are too short for a fingerprint, and compute no HMAC.
-    let import = |byte: u8| {
-        super::private(&member.path("short"), &char::from(byte).to_string().repeat(8));
-        "key import secret:8 short --encoding raw --label kdf --only derive --extractable --no-sensitive --if-absent"
-    };
-    assert_eq!(member.json(import(b'!'))["objects"], member.json(import(b'!'))["objects"]);
-    member.expect_error(import(b'#'), 4, "another value");
-}
-
 /// One field of all objects in a command's result.
 fn column(member: &Member, line: &str, field: &str) -> Vec<Value> {
     member.json(line)["objects"].as_array().expect("has rows").iter().map(|row| row[field].clone()).collect()

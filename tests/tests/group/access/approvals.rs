@@ -2,14 +2,14 @@
 
 use super::audit::wait_for_record;
 use super::stolen_operators::shell;
-use keyraft_core::domain::{AttributeType, AttributeValue};
+use keyraft_core::domain::AttributeValue;
 use keyraft_engine::audit::Outcome;
-use keyraft_node::exit::Exit::{self, Done, NeedsApproval, NotFound, Refused};
+use keyraft_node::exit::Exit::{self, Done, NeedsApproval, Refused};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::commands::{make_primary, run, run_json};
 use keyraft_tests::group::write_private;
 use keyraft_tests::rotation::wait_for_rotation;
-use keyraft_tests::{Group, backups, eventually, keys};
+use keyraft_tests::{Group, backups, eventually};
 use serde_json::{Value, json};
 
 pub(super) const RULE: &str = "approval set --required 2 --approvers ann,bob,eve";
@@ -52,57 +52,20 @@ pub(super) async fn run_approved(group: &Group, line: &str, shown: &str) {
     assert_eq!(run_json(group, "approval list").await["requests"], json!([]), "{line}");
 }
 
+/// The script `dangerous-commands` has all others. The simulation has no second group, and no keys that sign a digest.
 #[tokio::test]
-async fn each_dangerous_command_runs_after_one_request_and_uses_it_up() {
+async fn signature_of_a_digest_and_copy_to_another_group_run_after_one_request() {
     let (group, other) = (form(2).await, Group::form(&[Embedded]).await);
     run_json(&other, &format!("operator add source --out {}", group.path("other").display())).await;
-    write_private(&group.path("pin"), "a-new-user-pin");
     run_json(&group, RULE).await;
     make_primary(&group, 1).await;
-    let free = "key create aes:256 --label data
-        key protect data
-        partition create web --pin-file pin
-        partition set ca --keep-deleted 2d
-        option set weak_keys refuse
-        backup create keys.backup";
-    run_all(&group, "", free, Done).await;
-    run_all(&group, "", "client grant nobody --partition ca --role user\noperator remove nobody", NotFound)
-        .await;
     for (line, shown) in [
         (SIGN, "sign 32 bytes"),
         ("key csr root --partition ca --subject CN=root --out root.csr", "sign"),
-        ("key encrypt data --in pin --out secret", "encrypt 14 bytes"),
-        ("key decrypt data --in secret --out plain", "decrypt"),
         ("key copy root --partition ca --to other --to-partition default", "to the group"),
-        ("key unprotect data", "unprotect object"),
-        ("key move data --to ca", "to 'ca'"),
-        ("key delete data --partition ca", "can be restored for 2d"),
-        ("key purge data --partition ca", "for good"),
-        ("key delete root --partition ca --force", "even if protected"),
-        ("partition set ca --keep-deleted off", "keep-deleted"),
-        ("pin set --partition ca --pin-file pin --role so", "so PIN"),
-        ("client add plain --out plain-client", "officer of the partition 'default'"),
-        ("client add web --partition web --out web", "user of the partition 'web'"),
-        ("client add db --kmip", "login by certificate, readable keys"),
-        ("client renew db --out db-2", "its earlier keys stay valid"),
-        ("client grant web --partition ca --role user", "the role user"),
-        ("client set web --login certificate", "without a PIN"),
-        ("client add web --replace --out web-2", "the TLS key"),
-        ("operator add job --backup-only --out job", "backups only"),
-        ("operator add joe --out joe", "full access to the whole group"),
-        ("operator set joe --partition web", "the partitions web"),
-        ("operator remove joe", "'joe'"),
-        ("option set allow_init_token true", "allow_init_token to true"),
-        ("option set smk_rotation 30d", "smk_rotation to 30d"),
-        ("invite", "gets all keys"),
     ] {
         run_approved(&group, line, shown).await;
     }
-    make_primary(&group, 0).await;
-    run_approved(&group, "member leave m2", "its name is 'b'").await;
-    run_all(&group, "", "client revoke web --partition ca\nclient remove web", Done).await;
-    run_approved(&group, "approval reset", "remove the approval rule").await;
-    run_json(&group, "invite").await;
 }
 
 #[tokio::test]
@@ -208,6 +171,10 @@ async fn operator_gets_no_value_of_a_readable_key_under_a_rule() {
     assert_eq!(shows_value().await, [true; 3]);
     run_json(&group, RULE).await;
     assert_eq!(shows_value().await, [false; 3]);
+    write_private(&group.path("new"), "new");
+    run_json(&group, "value put disk --in new").await;
+    let guess = [(A::VALUE, AttributeValue::Bytes(b"new".into()))].into();
+    assert_eq!(objects.find(&guess, None).await.expect("searches").0, []);
     let unusable = [(A::DECRYPT, Bool(false))].into();
     let refusal = objects.set_attributes(key, &unusable).await.expect_err("waits");
     for who in ["ann", "bob"] {
@@ -223,22 +190,6 @@ async fn operator_gets_no_value_of_a_readable_key_under_a_rule() {
     assert_eq!(wrap().await.expect("is approved").0.len(), 40);
     assert!(wrap().await.expect_err("is used up").approval.is_some());
     assert!(run(&group, 0, "drill --force", Refused).await.contains("approval"));
-}
-
-#[tokio::test]
-async fn rule_needs_a_recovery_key_and_enough_approvers() {
-    let group = Group::form(&[Embedded]).await;
-    run_all(&group, "operator add ", "ann --out ann\njob --backup-only --out job", Done).await;
-    for (rule, exit, why) in [
-        ("2 --approvers ann,ann", Exit::Usage, "different operators"),
-        ("2 --approvers ann,bob", NotFound, "no operator 'bob'"),
-        ("2 --approvers ann,job", Refused, "only creates backups"),
-        ("1 --approvers ann --partition ca", NotFound, "no partition 'ca'"),
-        ("1 --approvers ann", Refused, "no recovery key"),
-    ] {
-        let text = run(&group, 0, &format!("approval set --required {rule}"), exit).await;
-        assert!(text.contains(why), "{rule}: {text}");
-    }
 }
 
 #[tokio::test]
@@ -277,63 +228,4 @@ async fn library_deletes_a_pair_with_one_request() {
     }
     delete().await.expect("is approved");
     assert_eq!(run_json(&group, "key list").await["objects"], json!([]));
-}
-
-#[tokio::test]
-async fn value_is_read_replaced_and_deleted_once_for_each_approval() {
-    let group = form(2).await;
-    write_private(&group.path("new"), "new");
-    run_json(&group, RULE).await;
-    make_primary(&group, 1).await;
-    let free = "value put disk --in domain-secret\nvalue list\nkey show disk";
-    run_all(&group, "", free, Done).await;
-    run(&group, 0, "value put disk --in new --if-absent", Exit::ConditionFailed).await;
-    assert!(run(&group, 0, "value watch", Refused).await.contains("use a client"));
-    run(&group, 0, "value get disk --out new/got", Exit::Usage).await;
-    for _ in 0..2 {
-        run_approved(&group, "value put disk --in new", "replace its content by 3 bytes").await;
-        run_approved(&group, "value get disk --out got", "read its content").await;
-    }
-    assert_eq!(std::fs::read(group.path("got")).expect("was written"), b"new");
-    let guess = [(AttributeType::VALUE, AttributeValue::Bytes(b"new".into()))].into();
-    let root = keys::objects(&group.members[0].socket, keyraft_tests::STEP_LIMIT);
-    assert_eq!(root.find(&guess, None).await.expect("searches").0, []);
-
-    // An approval holds for one content.
-    let request = ask(&group, "value put disk --in new").await;
-    approve(&group, "bob", &request).await;
-    approve(&group, "eve", &request).await;
-    let other = ask(&group, "value put disk --in domain-secret").await;
-    run_json(&group, &format!("approval cancel {}", other["request"])).await;
-    run_json(&group, "value put disk --in new").await;
-
-    // Otherwise the earlier content would become the value.
-    run_approved(&group, "value delete disk", "can be restored").await;
-    run_json(&group, "value put disk --in domain-secret").await;
-    let refusal = run(&group, 0, "key restore disk --allow-duplicate", Refused).await;
-    assert!(refusal.contains("under an approval rule"), "{refusal}");
-    run_approved(&group, "approval reset", "remove the approval rule").await;
-    let hidden = run_json(&group, "value list").await["values"][0]["object"].clone();
-    run_all(&group, "", &format!("key restore disk --allow-duplicate\n{RULE}"), Done).await;
-    assert!(run(&group, 0, &format!("key protect id:{hidden}"), Refused).await.contains("would replace"));
-}
-
-#[tokio::test]
-async fn versions_of_a_key_ring_are_deleted_and_retired_after_one_request() {
-    let group = form(1).await;
-    run_all(&group, "", &format!("key-ring create r{}\n{RULE}", "\nkey-ring rotate r".repeat(3)), Done).await;
-    let versions = run_json(&group, "key-ring show r").await["versions"].clone();
-    run_approved(
-        &group,
-        &format!("key delete key-ring/r/{}", versions[3].as_str().expect("is text")),
-        "delete",
-    )
-    .await;
-    assert_eq!(run_json(&group, "key-ring show r").await["current"], Value::Null);
-
-    run(&group, 0, "key-ring retire r --below 3", NeedsApproval).await;
-    let request = &run_json(&group, "approval list").await["requests"][0];
-    approve(&group, "bob", request).await;
-    approve(&group, "eve", request).await;
-    assert_eq!(run_json(&group, "key-ring retire r --below 3").await["versions"], json!([versions[2]]));
 }

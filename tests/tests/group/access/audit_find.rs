@@ -261,36 +261,6 @@ async fn copies_of_a_recorded_key_are_recorded() {
 }
 
 #[tokio::test]
-async fn setting_follows_its_key_until_an_operator_ends_it() {
-    let group = Group::form_recoverable(&[Embedded; 2]).await;
-    let script = r#"
-        is() { $K key sign root --partition ca --in client.toml --out sig; code=0; $K audit find sig || code=$?; rm sig; test $code = $1; }
-        $K partition create ca --keep-deleted 1d; $K audit set --uses true; $K key create ec:p384 --label root
-        $K key move root --to ca --yes; is 0
-        $K key delete root --partition ca --yes; $K key restore root --partition ca; is 0
-        $K backup create keys.backup; $K key show root --partition ca --json > old.json
-        $K key delete root --partition ca --yes; $K backup restore keys.backup --recovery-key recovery.key --key root; is 0
-        $K export > group.toml; $K apply group.toml --dry-run
-        $K audit set --partition ca --key root --uses false; $K audit set --uses false; echo >> client.toml; is 9
-        $K apply group.toml; is 0; $K audit show | grep 'all uses'
-        $K audit set --partition ca --key root --uses false
-        $K key protect root --partition ca; $K key unprotect root --partition ca; echo >> client.toml; is 0
-        printf '[partitions.new.keys]\na = { type = "aes:256", protected = true, audit_uses = false }\n' > new.toml
-        $K apply new.toml; $K apply new.toml --dry-run; $K audit show --partition new | grep 'no uses'"#;
-    shell(&group, script).await;
-    let old: Value =
-        serde_json::from_slice(&fs::read(group.path("old.json")).expect("reads")).expect("is JSON");
-    let all = all_records(&group).await;
-    let [backup, restore] = ["backup create", "backup restore"]
-        .map(|action| all.iter().find(|it| it.action == action && it.outcome == Outcome::Ok).expect(action));
-    assert_eq!(json!(restore.fingerprint), old["fingerprint"]);
-    assert!(restore.details["source_objects"].split(' ').any(|id| id.parse().ok() == old["object"].as_u64()));
-    for name in ["backup_index", "backup_time_ms"] {
-        assert_eq!(restore.details[name], backup.details[name]);
-    }
-}
-
-#[tokio::test]
 async fn local_commands_name_the_person_and_have_named_details() {
     let group = form(1).await;
     let logs_in = root("setting a login uid");
@@ -378,19 +348,6 @@ async fn restored_group_finds_earlier_signatures_only_in_a_copy_of_the_old_log()
     let report =
         run(&group, 0, "audit verify --all --copy m1=old/audit --copy m2=other/audit", Exit::Done).await;
     assert!(report.contains("m1 before the restore: records 1 to") && !report.contains("OK"), "{report}");
-}
-
-#[tokio::test]
-async fn deleted_key_can_be_named_while_it_is_kept() {
-    let group = form(1).await;
-    let script = "$K partition set default --keep-deleted 1d; $K key create ec:p256 --label old --protect
-        $K key csr old --subject /CN=old --out old.csr; $K key delete old --force";
-    shell(&group, script).await;
-    find(&group, "old.csr --key old", "made").await;
-    find(&group, "foreign.pem --key old", "not-made").await;
-    run_json(&group, "key purge old").await;
-    assert!(run(&group, 0, "audit find old.csr --key old", Exit::Usage).await.contains("omit both"));
-    find(&group, "old.csr", "made").await;
 }
 
 #[tokio::test]

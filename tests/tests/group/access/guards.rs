@@ -100,24 +100,6 @@ async fn member_tests_its_token_again_after_its_library_has_changed() {
     assert!(status["reasons"].to_string().contains("unwraps keys with weaker attributes"), "{status}");
 }
 
-#[tokio::test]
-async fn protected_key_is_not_moved_and_a_shorter_retention_is_named() {
-    let group = Group::form(&[Embedded]).await;
-    for line in [
-        "partition create ca --keep-deleted 30d",
-        "partition create web",
-        "key create ec:p256 --label root --partition ca --protect",
-    ] {
-        run_json(&group, line).await;
-    }
-    let refusal = run(&group, 0, "key move root --partition ca --to web", Exit::Refused).await;
-    assert!(refusal.contains("key unprotect"), "{refusal}");
-    run_json(&group, "key unprotect root --partition ca").await;
-    let moved = run_json(&group, "key move root --partition ca --to web").await;
-    assert!(moved["warnings"][0].as_str().is_some_and(|text| text.contains("less time")), "{moved}");
-    assert!(run_json(&group, "key move root --partition web --to ca").await["warnings"].is_null());
-}
-
 /// Stops a member, and returns patterns for the envelope of its newest object that is no public key.
 async fn newest_envelope(group: &mut Group, member: usize) -> SecretPatterns {
     write_checkpoints(group).await;

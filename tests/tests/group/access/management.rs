@@ -1,4 +1,4 @@
-//! The commands for host configurations, operators on other machines, and `settings push`.
+//! The commands for operators on other machines, and `settings push`.
 
 use super::audit::wait_for_record;
 use keyraft_client::operator_folder::OperatorFolder;
@@ -24,63 +24,6 @@ async fn add(group: &Group, line: &str, folder: &str) -> String {
     let folder = group.path(folder).display().to_string();
     run_json(group, &format!("{line} --out {folder}")).await;
     folder
-}
-
-#[tokio::test]
-async fn host_configuration_is_managed_with_commands() {
-    let group = Group::form(&[Embedded; 2]).await;
-    let created = run_json(&group, "host-config create web --call-deadline 7s --enable-failover off").await;
-    assert_eq!(created["warnings"], json!(["no server is named, so the whole group serves"]));
-    for change in [
-        "add-cluster web paris",
-        "add-cluster web berlin",
-        "add-server web --cluster paris a",
-        "add-server web --cluster berlin m2",
-        "add-server web lb:1,2,3",
-        "add-server web b",
-        "remove-server web m2",
-        "move-cluster web berlin 1",
-        "set web --failback-delay 1m --connections-min 2 --description shops",
-    ] {
-        run_json(&group, &format!("host-config {change}")).await;
-    }
-    add(&group, "client add shop --host-config web", "shop").await;
-    assert_eq!(run_json(&group, "client list").await["clients"][0]["host_config"], "web");
-    for (change, exit, why) in [
-        ("create web", Exit::Refused, "already exists"),
-        ("add-server web m9", Exit::NotFound, "no member 'm9'"),
-        ("add-server web 192.0.2.9", Exit::NotFound, "HOST:PORT"),
-        ("add-server web --cluster rome a", Exit::Refused, "host-config add-cluster"),
-        ("add-server web --cluster berlin a", Exit::Refused, "one cluster only"),
-        ("set web --request-timeout 7s", Exit::Refused, "must be below the deadline"),
-        ("clear-servers db", Exit::NotFound, "no host configuration 'db'"),
-        ("delete web", Exit::Refused, "the client 'shop' uses it"),
-    ] {
-        assert_fails(&group, &format!("host-config {change}"), exit, why).await;
-    }
-    let expected = r#"host configuration web
-  description: "shops"
-  failover threshold: 60 %
-  enable failover: off
-  request timeout: 2s
-  deadline: 7s
-  failback delay: 1m
-  connections: 2 to 20, in steps of 1
-  cluster 1, berlin: m2 ('b')
-  cluster 2, paris: m1 ('a')
-  plain servers: lb:1,2,3
-  clients: shop
-warning: the servers without a cluster are unused until 'keyraft host-config clear-clusters'
-"#;
-    assert_eq!(group.run(1, &["host-config", "show", "web"]).await.stdout, expected);
-
-    remove_member(&group, "m2").await;
-    let shown = run_json(&group, "host-config clear-servers web").await;
-    assert_eq!(shown["warnings"], json!(["the cluster 'berlin' has no server, so it is never chosen"]));
-    assert_eq!(run_json(&group, "host-config clear-clusters web").await["clusters"], json!([]));
-    run_json(&group, "client set shop --no-host-config").await;
-    run_json(&group, "host-config delete web").await;
-    assert_eq!(run_json(&group, "host-config list").await, json!({"host_configs": []}));
 }
 
 #[tokio::test]

@@ -9,7 +9,6 @@ mod effects; // every effect through every interface against every guard
 mod guards; // no second feature leads around a guard
 mod limits; // quotas, and attacks on logins
 mod management; // host configurations, operators and `settings push`
-mod operator_roles; // operators of some partitions, or for backups
 mod partition_table; // every request against every role
 mod protected_names; // no other key takes the name of a protected one
 mod restrictions; // `key restrict`

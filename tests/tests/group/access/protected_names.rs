@@ -107,21 +107,3 @@ async fn protected_ring_gains_only_generated_and_kept_versions_until_it_is_unpro
     assert_eq!(run_json(&group, &format!("key show {}", later.replace("v9", "v3"))).await["protected"], true);
     run_all(&group, "", &format!("key unprotect key-ring/r\n{import}"), Done).await;
 }
-
-#[tokio::test]
-async fn protected_keys_that_share_a_name_come_back_from_one_restore() {
-    let group = Group::form_recoverable(&[Embedded]).await;
-    let lines = format!(
-        "key create ec:p256 --label a --id 01
-        key create aes:256 --label b --id 01 --allow-duplicate
-        key protect a
-        key protect b
-        backup create all.backup
-        key delete a --force
-        key delete b --force
-        {RESTORE} --key a --key b"
-    );
-    run_all(&group, "", &lines, Done).await;
-    let protected = keys::objects(&group.members[0].socket, STEP_LIMIT).protected().await;
-    assert_eq!(protected.expect("lists").len(), 3);
-}

@@ -1,12 +1,13 @@
-//! The suspension of operators, and operators that create their own keys.
+//! The suspension and the removal of operators, and operators that create their own keys.
 
 use super::approvals::{RULE, approve, ask, form, run_all, run_approved};
 use super::audit::wait_for_record;
 use keyraft_engine::audit::Outcome;
 use keyraft_node::exit::Exit::{Done, NotFinal, NotFound, Refused, Usage};
 use keyraft_tests::Group;
+use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{check_success, finish};
-use keyraft_tests::commands::{run, run_json};
+use keyraft_tests::commands::{make_primary, run, run_json};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -32,12 +33,6 @@ async fn assert_suspended(group: &Group, folder: &str, line: &str) {
 
 async fn suspended(group: &Group) -> Value {
     run_json(group, "status").await["suspended_operators"].take()
-}
-
-async fn run_with_recovery_key(group: &Group, line: &str) {
-    let request = ask(group, line).await["request"].take();
-    run_json(group, &format!("approval approve {request} --recovery-key recovery.key")).await;
-    run_json(group, line).await;
 }
 
 #[tokio::test]
@@ -75,42 +70,6 @@ async fn one_approver_suspends_an_operator_with_its_requests_and_approvals() {
     run_approved(&group, "--operator eve operator resume ann", "resume the suspended operator 'ann'").await;
     run_all(&group, "", "--operator ann-3 key list\noperator resume ann", Done).await;
     run(&group, 0, "--operator ann key list", Refused).await;
-}
-
-#[tokio::test]
-async fn thief_that_suspends_the_other_approvers_gains_nothing() {
-    let group = form(1).await;
-    run_json(&group, RULE).await;
-    let earlier = ask(&group, "invite").await;
-    approve(&group, "bob", &earlier).await;
-    run_all(&group, "--operator ann operator suspend ", "bob\neve", Done).await;
-    for line in ["key delete root --partition ca --force", "operator remove bob", "approval reset"] {
-        let line = format!("--operator ann {line}");
-        assert_eq!(approve(&group, "ann", &ask(&group, &line).await).await["approved"], false);
-        ask(&group, &line).await;
-    }
-    run_json(&group, "operator suspend ann").await;
-    for line in ["operator resume bob", "operator resume eve"] {
-        run_with_recovery_key(&group, line).await;
-    }
-    assert_eq!(approve(&group, "eve", &earlier).await["approved"], false, "an approval has come back");
-    run_json(&group, &format!("approval cancel {}", earlier["request"])).await;
-    run_approved(&group, "operator remove ann", "'ann'").await;
-    run_approved(&group, "operator add ann --out ann-2", "'ann'").await;
-    assert_eq!(suspended(&group).await, json!([]));
-}
-
-#[tokio::test]
-async fn approver_of_a_partition_suspends_only_the_operators_that_reach_it() {
-    let group = form(1).await;
-    let lines = "operator add web --out web --partition default
-        operator add joe --out joe
-        approval set --required 2 --approvers bob,eve --partition ca
-        --operator bob operator suspend joe
-        --operator ann operator suspend ann";
-    run_all(&group, "", lines, Done).await;
-    run(&group, 0, "--operator bob operator suspend web", Refused).await;
-    assert_eq!(suspended(&group).await, json!(["ann", "joe"]));
 }
 
 #[tokio::test]
@@ -172,4 +131,19 @@ async fn operator_is_added_by_its_certificate_request() {
     run_json(&group, "--operator joe-2 status").await;
     let revoked = run(&group, 0, "operator add joe --replace --csr joe.csr --out joe", Refused).await;
     assert!(revoked.contains("revocation"), "{revoked}");
+}
+
+#[tokio::test]
+async fn operator_gets_the_answer_that_ends_its_own_access_while_a_member_is_absent() {
+    let mut group = Group::form(&[Embedded; 3]).await;
+    make_primary(&group, 0).await;
+    run_all(&group, "", "operator add ann --out ann", Done).await;
+    // Without its confirmation, no change that waits for all members is answered.
+    group.kill(2);
+    group.run(0, &["option", "set", "isolated_service", "fence", "--timeout", "1"]).await;
+    assert!(run_json(&group, "option list").await.to_string().contains("\"fence\""));
+    run_all(&group, "--operator ann ", "operator add ann --replace --out ann-2", Done).await;
+    run_all(&group, "--operator ann ", "operator list", Refused).await;
+    run_all(&group, "--operator ann-2 ", "operator list\noperator remove ann", Done).await;
+    assert_eq!(run_json(&group, "operator list").await["operators"], json!([]));
 }

@@ -1,34 +1,12 @@
 //! What a nightly job does, which has no recovery key.
 
 use super::recovery_keys::expect;
-use keyraft_node::exit::Exit::{Done, Refused, TryAgain, Usage};
+use keyraft_node::exit::Exit::{TryAgain, Usage};
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::commands::{remove_member, run, run_json};
+use keyraft_tests::commands::run_json;
 use keyraft_tests::{Group, eventually};
 use serde_json::json;
 use std::fs;
-
-#[tokio::test]
-async fn damage_and_origin_are_checked_without_the_recovery_key() {
-    let group = Group::form_recoverable(&[Embedded; 3]).await;
-    run(&group, 2, "backup create file", Done).await;
-    expect(&group, "backup verify file", Done, "origin was not checked").await;
-    let verified = run_json(&group, "backup verify file --ask-group").await;
-    assert_eq!(verified["signer_checked"], true);
-    expect(&group, &format!("backup verify file --signer {:032}", 0), Refused, "is not signed by").await;
-    remove_member(&group, &group.members[2].id.to_string()).await;
-    expect(&group, "backup verify file --ask-group", Refused, "not signed by a present member").await;
-    let line = format!("backup verify file --signer {}", verified["signer"].as_str().expect("is signed"));
-    expect(&group, &line, Done, "trusted key").await;
-
-    let mut bytes = fs::read(group.path("file")).expect("reads");
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    for (damaged, reason) in [(&bytes[..], "damaged"), (&bytes[..middle], "incomplete")] {
-        fs::write(group.path("file"), damaged).expect("writes");
-        expect(&group, "backup verify file", Refused, reason).await;
-    }
-}
 
 #[tokio::test]
 async fn command_of_the_timer_prunes_only_after_a_confirmed_backup() {

@@ -251,16 +251,6 @@ async fn audit_log_has_the_name_and_no_file_has_the_content() {
 }
 
 #[tokio::test]
-async fn key_show_has_only_the_length_and_status_knows_that_no_backup_has_the_value() {
-    let group = Group::form(&[Embedded]).await;
-    assert_eq!(run_json(&group, "status").await["backup"]["newer_values"], false);
-    put(&group, "db/password", b"s3cret").await;
-    assert_eq!(run_json(&group, "status").await["backup"]["newer_values"], true);
-    let shown = group.run(0, &["key", "show", "db/password"]).await.stdout;
-    assert!(shown.contains("<6 bytes>") && !shown.contains("733363726574"), "{shown}");
-}
-
-#[tokio::test]
 async fn locked_group_keeps_values_across_a_ceremony() {
     let mut group = locked::form(&[Embedded]).await;
     let revision = put(&group, "db/password", CONTENT).await;
@@ -308,48 +298,4 @@ async fn watch_shows_nothing_from_before_the_callers_access() {
         .await
         .expect("watches");
     assert_eq!(watch.recv().await.expect("has had access").name, "db/password");
-}
-
-#[tokio::test]
-async fn delete_destroys_no_object_that_the_list_does_not_show() {
-    let group = Group::form(&[Embedded]).await;
-    for line in [
-        "value put twice --in domain-secret",
-        "value delete twice",
-        "value put twice --in so-pin",
-        "key restore twice --allow-duplicate",
-    ] {
-        run_json(&group, line).await;
-    }
-    let value = run_json(&group, "value get twice").await;
-    let refusal = run(&group, 0, "value delete twice", Exit::Refused).await;
-    let hint = refusal.split('\'').find_map(|part| part.strip_prefix("keyraft ")).expect(&refusal);
-    run_json(&group, hint).await;
-    assert_eq!(run_json(&group, "value get twice").await, value);
-    run_json(&group, "value delete twice").await;
-}
-
-#[tokio::test]
-async fn value_is_purged_by_its_name_however_often_it_was_deleted() {
-    let group = Group::form(&[Embedded]).await;
-    run_json(&group, "partition set default --keep-deleted 7d").await;
-    for name in ["db", "shared", "7", "stays"].repeat(3) {
-        put(&group, name, CONTENT).await;
-        run_json(&group, &format!("value delete {name}")).await;
-    }
-    run_json(&group, "key create aes:256 --label shared").await;
-    run_json(&group, "key delete shared").await;
-    put(&group, "db", b"present").await;
-    assert!(run(&group, 0, "key purge shared", Exit::Usage).await.contains("--values"));
-    for names in ["db label:db", "shared --values", "7 --values"] {
-        let purged = run_json(&group, &format!("key purge {names}")).await;
-        assert_eq!(purged["purged"].as_array().map(Vec::len), Some(3), "{names}");
-    }
-    run(&group, 0, "key purge shared --values", Exit::NotFound).await;
-    let kept = run_json(&group, "key list --deleted").await;
-    let mut labels =
-        Vec::from_iter(kept["objects"].as_array().expect("is a list").iter().map(|it| it["label"].as_str()));
-    labels.sort_unstable();
-    assert_eq!(labels, ["shared", "stays", "stays", "stays"].map(Some));
-    assert_eq!(get(&group, "db").await, b"present");
 }

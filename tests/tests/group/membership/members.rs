@@ -1,9 +1,9 @@
-//! A removal warns of what it costs. The TLS connections of removed members are refused, and their commands say so.
+//! The TLS connections of removed members are refused, and their commands say so.
 
 use keyraft_node::exit::Exit;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::commands::{make_primary, remove_member, remove_member_at};
+use keyraft_tests::commands::remove_member;
 use keyraft_tests::keys::list;
 use keyraft_tests::logs::wait_logged;
 
@@ -45,19 +45,4 @@ async fn removed_members_are_refused() {
     remove_member(&group, "m3").await;
     group.start(2).await;
     check_refused(&group, 2, 0).await;
-}
-
-#[tokio::test]
-async fn removal_warns_of_a_lost_quorum_and_of_silent_members() {
-    let mut group = Group::form(&[Embedded; 4]).await;
-    make_primary(&group, 0).await;
-    group.json(0, &["option", "set", "partial_keys", "allow"]).await;
-    group.kill(3);
-    let harmless = remove_member_at(&group, 0, "m4").await;
-    assert!(!harmless.contains("quorum") && !harmless.contains("did not report"), "{harmless}");
-
-    group.kill(2);
-    let mistaken = group.run(0, &["member", "remove", "m2"]).await.stderr;
-    assert!(mistaken.contains("warning: the group would have no quorum: 1 of 2 voters answer"), "{mistaken}");
-    assert!(mistaken.contains("m3 did not report"), "{mistaken}");
 }

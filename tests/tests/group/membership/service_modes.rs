@@ -1,11 +1,10 @@
-//! Service modes with real processes: what `status` shows, and a call that crashes its members.
+//! Service modes with real processes: a call that crashes its members.
 
-use keyraft_tests::TokenKind::{Embedded, Shim};
+use keyraft_tests::TokenKind::Shim;
 use keyraft_tests::clients::group_with;
+use keyraft_tests::eventually;
 use keyraft_tests::group::write_private;
 use keyraft_tests::test_application::log_in;
-use keyraft_tests::{Group, eventually};
-use serde_json::json;
 
 /// CKR_DEVICE_ERROR
 const DEVICE_ERROR: &str = "0x30";
@@ -35,14 +34,4 @@ async fn distributed_call_crashes_at_most_two_members() {
     })
     .await;
     assert!(group.members[0].log().contains("KR1608"), "{}", group.members[0].log());
-}
-
-#[tokio::test]
-async fn status_shows_who_serves_in_each_mode() {
-    let group = Group::form(&[Embedded; 2]).await;
-    for (mode, serving) in [("distributed", json!(["m1", "m2"])), ("active-passive", json!(["m1"]))] {
-        group.json(0, &["option", "set", "service_mode", mode]).await;
-        group.wait_applied().await;
-        assert_eq!(group.json(1, &["status"]).await["service"]["serving"], serving);
-    }
 }
