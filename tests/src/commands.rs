@@ -14,6 +14,26 @@ pub async fn run(group: &Group, at: usize, line: &str, exit: Exit) -> String {
     output.text()
 }
 
+/// Runs each line behind a prefix at the first member. All must end with this exit code.
+pub async fn run_all(group: &Group, prefix: &str, lines: &str, exit: Exit) {
+    for line in lines.lines() {
+        run(group, 0, &format!("{prefix}{}", line.trim()), exit).await;
+    }
+}
+
+/// Runs each line at the first member. All must succeed.
+pub async fn run_lines(group: &Group, lines: &str) {
+    run_all(group, "", lines, Exit::Done).await;
+}
+
+/// Runs each line at the first member. All must end with this exit code, and print this text.
+pub async fn expect(group: &Group, lines: &str, exit: Exit, part: &str) {
+    for line in lines.lines() {
+        let text = run(group, 0, line.trim(), exit).await;
+        assert!(text.contains(part), "{line}: {text}");
+    }
+}
+
 /// Waits until the group makes this member the primary by itself.
 pub async fn wait_until_selected(group: &Group, index: usize) {
     let id = group.members[index].id;

@@ -6,7 +6,7 @@ use keyraft_core::domain::AttributeValue;
 use keyraft_engine::audit::Outcome;
 use keyraft_node::exit::Exit::{self, Done, NeedsApproval, Refused};
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::commands::{make_primary, run, run_json};
+use keyraft_tests::commands::{make_primary, run, run_all, run_json};
 use keyraft_tests::group::write_private;
 use keyraft_tests::rotation::wait_for_rotation;
 use keyraft_tests::{Group, backups, eventually};
@@ -14,12 +14,6 @@ use serde_json::{Value, json};
 
 pub(super) const RULE: &str = "approval set --required 2 --approvers ann,bob,eve";
 const SIGN: &str = "key sign root --partition ca --in domain-secret --out root.sig";
-
-pub async fn run_all(group: &Group, prefix: &str, lines: &str, exit: Exit) {
-    for line in lines.lines() {
-        run(group, 0, &format!("{prefix}{}", line.trim()), exit).await;
-    }
-}
 
 pub(super) async fn form(members: usize) -> Group {
     let group = Group::form_recoverable(&vec![Embedded; members]).await;

@@ -1,22 +1,14 @@
 //! Protection covers the label and the id of a key, and the versions of a key ring.
 
-use super::approvals::run_all;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, ObjectId};
 use keyraft_node::exit::Exit::{Done, Refused};
 use keyraft_protocol::{CreateMethod, KeyRef, Persistence, SlotRequest};
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::commands::{make_primary, run, run_json};
+use keyraft_tests::commands::{expect, make_primary, run_all, run_json};
 use keyraft_tests::group::write_private;
 use keyraft_tests::{Group, STEP_LIMIT, keys};
 
 const RESTORE: &str = "backup restore all.backup --recovery-key recovery.key";
-
-async fn refused(group: &Group, lines: &str, why: &str) {
-    for line in lines.lines().map(str::trim) {
-        let text = run(group, 0, line, Refused).await;
-        assert!(text.contains(why), "{line}: {text}");
-    }
-}
 
 async fn labels(group: &Group, prefix: &str) -> Vec<(ObjectId, String)> {
     let rows = keys::list(&group.members[0].socket).await;
@@ -54,8 +46,8 @@ async fn no_key_is_restored_moved_or_copied_into_the_name_of_a_protected_one() {
         key move root --partition web --to default --allow-duplicate
         key move other --partition web --to default"
     );
-    refused(&group, &ways, "of the protected key").await;
-    refused(&other, "key copy root --to target", "of the protected key").await;
+    expect(&group, &ways, Refused, "of the protected key").await;
+    expect(&other, "key copy root --to target", Refused, "of the protected key").await;
 
     // Its own public key and copies, the duplicate that exists, and other partitions are not concerned.
     let ([(old, _)], [(first, _), (second, _)]) =
@@ -88,7 +80,7 @@ async fn protected_ring_gains_only_generated_and_kept_versions_until_it_is_unpro
     let import = format!("key import aes:256 known --encoding hex {name}");
     let last = name.replace("v9", "v4294967295");
     let created = format!("key create aes:256 --extractable {name}\nkey create aes:256 {last}");
-    refused(&group, &format!("{import}\n{created}"), "unprotect key-ring/r").await;
+    expect(&group, &format!("{import}\n{created}"), Refused, "unprotect key-ring/r").await;
     assert!(!copy(&group, *first, later).await && copy(&group, *first, "spare").await);
     let (objects, (spare, _)) =
         (keys::objects(&group.members[0].socket, STEP_LIMIT), &labels(&group, "spare").await[0]);
@@ -97,7 +89,7 @@ async fn protected_ring_gains_only_generated_and_kept_versions_until_it_is_unpro
 
     run_all(&group, "", &format!("key delete {v1} --force\nkey restore {v1}\nkey delete {v1} --force"), Done)
         .await;
-    refused(&group, &format!("{RESTORE} --key {v1}"), "unprotect key-ring/r").await;
+    expect(&group, &format!("{RESTORE} --key {v1}"), Refused, "unprotect key-ring/r").await;
     // A ring that is lost comes back whole, and protected.
     run_all(&group, "", &format!("key delete {v2} --force\n{RESTORE} --key {v1} --key {v2}"), Done).await;
     for version in [v1, v2] {

@@ -1,6 +1,6 @@
 //! `key restrict`.
 
-use super::approvals::{RULE, form, run_all, run_approved};
+use super::approvals::{RULE, form, run_approved};
 use super::audit::wait_for_record;
 use cryptoki_sys::{CKM_AES_KEY_WRAP, CKR_KEY_UNEXTRACTABLE};
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Mechanism, ObjectId};
@@ -8,7 +8,7 @@ use keyraft_engine::audit::Outcome;
 use keyraft_node::exit::Exit::{Done, NotFinal, Refused};
 use keyraft_protocol::unextractable;
 use keyraft_tests::STEP_LIMIT;
-use keyraft_tests::commands::{run, run_json};
+use keyraft_tests::commands::{run, run_all, run_json};
 use keyraft_tests::group::write_private;
 use keyraft_tests::keys::objects;
 

@@ -1,13 +1,13 @@
 //! The suspension and the removal of operators, and operators that create their own keys.
 
-use super::approvals::{RULE, approve, ask, form, run_all, run_approved};
+use super::approvals::{RULE, approve, ask, form, run_approved};
 use super::audit::wait_for_record;
 use keyraft_engine::audit::Outcome;
 use keyraft_node::exit::Exit::{Done, NotFinal, NotFound, Refused, Usage};
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{check_success, finish};
-use keyraft_tests::commands::{make_primary, run, run_json};
+use keyraft_tests::commands::{make_primary, run, run_all, run_json};
 use serde_json::{Value, json};
 use std::process::Command;
 

@@ -3,18 +3,12 @@
 use keyraft_node::exit::Exit;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::commands::{run, run_json};
+use keyraft_tests::commands::{run, run_json, run_lines};
 use keyraft_tests::replication::with_cloning;
 use keyraft_tests::rotation::wait_for_rotation;
 use serde_json::json;
 
 const FILE: &str = "keys.backup --recovery-key recovery.key";
-
-pub async fn run_lines(group: &Group, lines: &str) {
-    for line in lines.lines() {
-        run(group, 0, line.trim(), Exit::Done).await;
-    }
-}
 
 async fn form() -> Group {
     let group = Group::form_recoverable(&[Embedded; 2]).await;

@@ -1,12 +1,11 @@
 //! A key keeps its fingerprint whatever happens to it, and has the same one in every token and every backup.
 
-use super::backup_keys::run_lines;
 use aws_lc_rs::digest::{SHA256, digest};
 use keyraft_node::encoding::{from_pem, hex};
 use keyraft_node::exit::Exit;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
-use keyraft_tests::commands::{run, run_json};
+use keyraft_tests::commands::{run, run_json, run_lines};
 use keyraft_tests::group::write_private;
 use keyraft_tests::replication::with_cloning;
 use keyraft_tests::rotation::wait_for_rotation;

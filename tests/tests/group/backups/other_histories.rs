@@ -1,6 +1,5 @@
 //! Backups from another history of the group, in which its ids mean other keys, and the ids of new epochs.
 
-use super::backup_keys::run_lines;
 use super::fingerprints::{by_object, fingerprint_of};
 use keyraft_engine::member::VerifiedBackup;
 use keyraft_node::encoding::from_pem;
@@ -9,7 +8,7 @@ use keyraft_node::member_client::Requests;
 use keyraft_protocol::typed;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::backups::restore;
-use keyraft_tests::commands::{run, run_json};
+use keyraft_tests::commands::{run, run_json, run_lines};
 use keyraft_tests::group::write_private;
 use keyraft_tests::rotation::wait_for_rotation;
 use keyraft_tests::{Group, STEP_LIMIT, copy_folder};

@@ -8,16 +8,11 @@ use keyraft_protocol::{BeginCeremony, SetRecoveryKeys, typed};
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
 use keyraft_tests::backups::{encrypted, new_key, restore};
-use keyraft_tests::commands::{make_primary, run, run_json};
+use keyraft_tests::commands::{expect, make_primary, run, run_json};
 use keyraft_tests::keys::{CreatedKey, create_at, wait_replicated};
 use keyraft_tests::locked::{self, Request};
 use serde_json::{Value, json};
 use std::fs;
-
-pub(super) async fn expect(group: &Group, line: &str, exit: Exit, part: &str) {
-    let text = run(group, 0, line, exit).await;
-    assert!(text.contains(part), "{line}: {text}");
-}
 
 /// Writes NAME.key and NAME.pem, and returns the fingerprint.
 fn key(group: &Group, name: &str) -> String {

@@ -1,9 +1,8 @@
 //! What a nightly job does, which has no recovery key.
 
-use super::recovery_keys::expect;
 use keyraft_node::exit::Exit::{TryAgain, Usage};
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::commands::run_json;
+use keyraft_tests::commands::{expect, run_json};
 use keyraft_tests::{Group, eventually};
 use serde_json::json;
 use std::fs;

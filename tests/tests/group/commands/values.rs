@@ -5,7 +5,7 @@ use keyraft_engine::audit::{Outcome, Record};
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{PIN, add_client, group_with, set_user_pin};
-use keyraft_tests::commands::{run, run_json};
+use keyraft_tests::commands::{run, run_json, run_lines};
 use keyraft_tests::search::SecretPatterns;
 use keyraft_tests::test_application::log_in;
 use keyraft_tests::{Group, STEP_LIMIT, eventually, locked};
@@ -268,7 +268,7 @@ async fn watch_shows_nothing_from_before_the_callers_access() {
         client add granted --out granted --partition other
         client add again --out again
         client add always --out always";
-    crate::access::approvals::run_all(&group, "", before, Exit::Done).await;
+    run_lines(&group, before).await;
     let start = put(&group, "other", b"x").await;
     run_json(&group, "client revoke again --partition default").await;
     put(&group, "db/password", b"replaced").await;
@@ -278,7 +278,7 @@ async fn watch_shows_nothing_from_before_the_callers_access() {
         client add new --out new
         client grant granted --partition default --role user
         client grant again --partition default --role user";
-    crate::access::approvals::run_all(&group, "", after, Exit::Done).await;
+    run_lines(&group, after).await;
 
     for operator in ["added", "moved"] {
         let line = format!("--operator {operator} value watch db/ --after {start} --with-data --json");

@@ -3,19 +3,13 @@
 use keyraft_core::events::Event;
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::commands::{run, run_json};
+use keyraft_tests::commands::{run, run_json, run_lines};
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::monitoring::{group_with_monitoring, http_request, readiness, scrape};
 use keyraft_tests::{Group, copy_folder, eventually};
 use serde_json::{Value, json};
 use std::fs;
 use std::net::SocketAddr;
-
-async fn run_lines(group: &Group, lines: &str) {
-    for line in lines.lines() {
-        run(group, 0, line.trim(), Exit::Done).await;
-    }
-}
 
 async fn status(group: &Group, at: usize) -> Value {
     serde_json::from_str(&group.run(at, &["--json", "status"]).await.stdout).expect("is JSON")

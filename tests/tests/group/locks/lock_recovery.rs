@@ -6,7 +6,7 @@ use keyraft_node::exit::Exit::{self, Done, Refused};
 use keyraft_state::store::Store;
 use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, SoftHsm};
-use keyraft_tests::commands::{make_primary, run, run_json};
+use keyraft_tests::commands::{expect, make_primary, run, run_json};
 use keyraft_tests::group::{PIN, SOFTHSM, write_private};
 use keyraft_tests::keys::{CreatedKey, check_keys, create_at};
 use keyraft_tests::locked::{self, Request};
@@ -18,11 +18,6 @@ use std::fs;
 const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
 const CREATE_TOKEN: &str = "--create-token --token-so-pin-file so-pin";
-
-async fn expect(group: &Group, line: &str, exit: Exit, part: &str) {
-    let text = run(group, 0, line, exit).await;
-    assert!(text.contains(part), "{line}: {text}");
-}
 
 async fn create(group: &Group, label: &str, algorithm: KeyAlgorithm) -> CreatedKey {
     create_at(&group.members[0].socket, label, algorithm).await.expect("is created")
