@@ -4,7 +4,7 @@ use cryptoki_sys::CKM_ECDSA;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, ClientId, Curve, KeyAlgorithm, LogIndex, Mechanism, RequestId, UseKind,
 };
-use keyraft_engine::audit::{self, Outcome, Record};
+use keyraft_engine::audit::{self, Record};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{
     Answer, Change, ClientRequest, CreateMethod, KeyRef, OperatorCall, Persistence, SecretBytes, SlotAnswer,
@@ -22,16 +22,11 @@ use std::fs;
 const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 const FOREIGN: &str = "openssl req -x509 -newkey ec -pkeyopt group:P-256 -noenc -keyout foreign.key -subj /CN=root -out foreign.pem";
 
-/// A copy of a formed group could begin with gaps.
+/// A new group whose members hold each other's heads, and a foreign certificate. A copy of a formed group could begin with
+/// gaps.
 async fn form(members: usize) -> Group {
     let mut group = Group::prepare(&vec![Embedded; members]);
     group.create_group().await;
-    confirmed(group).await
-}
-
-/// Waits until the members hold each other's heads, and writes a foreign certificate.
-async fn confirmed(group: Group) -> Group {
-    let members = group.members.len();
     shell(&group, FOREIGN).await;
     for index in (0..members).filter(|_| members > 1) {
         wait_audit_confirmed(&group, index, members - 1).await;
@@ -285,42 +280,6 @@ async fn local_commands_name_the_person_and_have_named_details() {
             && !syslog.contains('{'),
         "{syslog}"
     );
-}
-
-#[tokio::test]
-async fn approved_signature_is_found_with_its_approvers() {
-    let mut group = Group::prepare(&[Embedded; 2]);
-    run_json(&group, "recovery-key create --out vault").await;
-    group.create_group_with(&["--recovery-key", "vault/recovery.pem"]).await;
-    let group = confirmed(group).await;
-    make_primary(&group, 1).await;
-    let script =
-        "$K key create ec:p256 --label root; $K operator add ann --out ann; $K operator add bob --out bob
-        $K approval set --required 2 --approvers ann,bob";
-    shell(&group, script).await;
-    let sign = "key sign root --in foreign.pem --out root.sig";
-    run(&group, 0, sign, Exit::NeedsApproval).await;
-    let all = all_records(&group).await;
-    let refusal = &all
-        .iter()
-        .find(|it| it.action == "sign" && it.outcome == Outcome::Refused)
-        .expect("is recorded")
-        .details;
-    assert!(refusal["step"].contains("sign 32 bytes") && !refusal.contains_key("approvers"), "{refusal:?}");
-    let (id, first) = (&refusal["approval"], group.status(0).await.members.remove(0).address);
-    for who in ["ann", "bob"] {
-        run_json(&group, &format!("--operator {who} --via {first} approval approve {id}")).await;
-    }
-    run(&group, 0, sign, Exit::Done).await;
-    let details = find(&group, "root.sig --data foreign.pem", "made").await["records"][0]["details"].take();
-    assert_eq!(json!([details["approval"], details["approvers"]]), json!([id, "ann bob"]));
-    find(&group, "foreign.pem --key root", "not-made").await;
-    let all = all_records(&group).await;
-    let forwarded =
-        all.iter().find(|it| it.action == "approval approve" && it.who == "member:m1").expect("is recorded");
-    assert_eq!(forwarded.details["principal"], "operator:ann");
-    run_json(&group, "audit set --uses true").await;
-    run(&group, 0, "audit set --uses false", Exit::NeedsApproval).await;
 }
 
 #[tokio::test]
