@@ -49,12 +49,15 @@ use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rsa::{KeySize, PrivateDecryptingKey};
 use keyraft_node::encoding::to_pem;
 use rustix::process::{Pid, Signal, kill_process};
+use std::cell::Cell;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
+
+const TEST_TOKEN: &str = "KEYRAFT_TEST_TOKEN";
 
 /// A member's directory and process, which are removed when this is dropped.
 struct Member {
@@ -76,7 +79,24 @@ fn private(path: &Path, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).expect("sets the mode");
 }
 
+/// Gives the token that a command creates ready-made RSA keys, because the search for primes would be most of its work. The
+/// tokens of one test get different ones. Only a build with test hooks reads the variable.
+fn use_test_keys(command: &mut Command) -> &mut Command {
+    thread_local! {
+        static TOKENS: Cell<usize> = const { Cell::new(0) };
+    }
+    command.env(TEST_TOKEN, TOKENS.replace(TOKENS.get() + 1).to_string())
+}
+
 impl Member {
+    /// The only member of a running group. `options` are added to `init`.
+    fn serving(options: &str) -> Self {
+        let mut member = Self::new();
+        member.run_ok(&format!("init --create-token --token-so-pin-file so-pin {options}"), b"");
+        member.serve();
+        member
+    }
+
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("creates a directory");
         let port = ports::free_port();
@@ -106,6 +126,9 @@ impl Member {
             .env_remove("KEYRAFT_OPERATOR")
             .env_remove("KEYRAFT_SOCKET")
             .env_remove("NOTIFY_SOCKET");
+        if line.contains("--create-token") {
+            use_test_keys(&mut command);
+        }
         command
     }
 
@@ -294,8 +317,14 @@ fn check_missing_inputs_are_reported_together(member: &Member) {
 fn interrupt_until_done(member: &Member, line: &str) -> Vec<u8> {
     let mut kills = 0;
     let output = loop {
-        let mut child =
-            member.command(line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("runs");
+        // The generation of the token's keys is one of the steps.
+        let mut child = member
+            .command(line)
+            .env_remove(TEST_TOKEN)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("runs");
         let (start, limit) = (now(), Duration::from_millis(40 * (kills + 1)));
         while start.elapsed() < limit && child.try_wait().expect("is a child").is_none() {
             std::thread::sleep(Duration::from_millis(5));

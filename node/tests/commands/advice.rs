@@ -6,13 +6,6 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-fn first_member() -> Member {
-    let mut member = Member::new();
-    member.json("init --create-token --token-so-pin-file so-pin");
-    member.serve();
-    member
-}
-
 /// `keys` are added to the section `member`.
 fn second_member(first: &Member, keys: &str) -> Member {
     let member = Member::new();
@@ -50,7 +43,7 @@ fn log_file(member: &Member) -> String {
 
 #[test]
 fn only_member_is_not_told_to_remove_itself() {
-    let mut member = first_member();
+    let mut member = Member::serving("");
     member.json("key create aes:256 --label kept");
     member.expect_error("member remove a", 4, "only member");
     assert_eq!(member.stop(), Some(0));
@@ -63,7 +56,7 @@ fn only_member_is_not_told_to_remove_itself() {
 
 #[test]
 fn lists_without_a_quorum_are_the_members_own_and_say_so() {
-    let mut a = first_member();
+    let mut a = Member::serving("");
     let mut b = second_member(&a, "");
     b.serve();
     a.wait_for_status(|status| status["verdict"] == "ok" && status["members"][1]["voter"] == true);

@@ -8,9 +8,7 @@ use serde_json::{Value, json};
 const SAMPLE: &str = include_str!("declared.toml");
 
 fn member_with(file: &str) -> Member {
-    let mut member = Member::new();
-    member.json("init --create-token --token-so-pin-file so-pin");
-    member.serve();
+    let member = Member::serving("");
     declare(&member, file);
     member
 }

@@ -13,9 +13,7 @@ use std::time::Duration;
 
 #[test]
 fn keys_are_moved_protected_deleted_and_restored_only_as_intended() {
-    let mut member = Member::new();
-    member.json("init --create-token --token-so-pin-file so-pin --label test --group-pin-file group-pin");
-    member.serve();
+    let member = Member::serving("--label test --group-pin-file group-pin");
     member.json("partition create ca --pin-file group-pin --keep-deleted 1d");
     check_ambiguous_names(&member);
     check_move_and_protection(&member);

@@ -21,9 +21,7 @@ fn openssl(member: &Member, line: &str) -> String {
 
 #[test]
 fn openssl_and_keyraft_accept_each_others_files() {
-    let mut member = Member::new();
-    member.run_ok("init --create-token --token-so-pin-file so-pin", b"");
-    member.serve();
+    let member = Member::serving("");
     fs::write(member.path("data.txt"), "a document").expect("writes");
     // The key type for keyraft and for openssl, and the digest.
     for (kind, algorithm, digest) in [

@@ -13,9 +13,7 @@ fn shell(member: &Member, mut shell: Command, script: &str) -> Output {
 
 #[test]
 fn earlier_file_survives_a_failed_write_and_keeps_its_readers() {
-    let mut member = Member::new();
-    member.run_ok("init --label g --create-token --token-so-pin-file so-pin", b"");
-    member.serve();
+    let member = Member::serving("--label g");
     member.json("key create aes:256 --label archive");
     member.run_ok("value put chain", &[7; 6000]);
     let out = member.path("out");
@@ -54,9 +52,7 @@ fn earlier_file_survives_a_failed_write_and_keeps_its_readers() {
 
 #[test]
 fn standard_output_gets_only_the_result_under_any_name() {
-    let mut member = Member::new();
-    member.run_ok("init --label g --create-token --token-so-pin-file so-pin", b"");
-    member.serve();
+    let member = Member::serving("--label g");
     member.run_ok("value put password", b"secret");
     let get = "keyraft value get password --out /dev/stdout";
     let done = shell(&member, Command::new("sh"), &format!("{get} > out; {get} >> out; {get} | cat >> out"));

@@ -1,6 +1,6 @@
 //! `setup` without systemd: a new group gets partitions and clients, and is restored on a bare machine.
 
-use super::{Member, ports, private};
+use super::{Member, ports, private, use_test_keys};
 use serde_json::json;
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -28,6 +28,10 @@ impl Member {
     pub(super) fn setup_command(&self, options: &str) -> Command {
         let mut command = Command::new(self.path("keyraft"));
         command.args(format!("--config keyraft.toml setup --data data {options}").split(' '));
+        // Serving a member that is set up creates no token, and would only use up the keys.
+        if options != "--serve" {
+            use_test_keys(&mut command);
+        }
         self.without_root(command)
     }
 
