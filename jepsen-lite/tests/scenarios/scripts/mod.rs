@@ -78,6 +78,7 @@ fn check(script: &Path, common: &Path) -> Result<(), String> {
     fs::copy(script, path("script")).and_then(|_| fs::copy(common, path("common"))).expect("is copied");
     let status = Command::new(env::current_exe().expect("is known"))
         .args(["--exact", std::thread::current().name().expect("is the name of the test"), "--nocapture"])
+        .arg("--test-threads=1")
         .env(DIRECTORY, dir.path())
         .env_remove("KEYRAFT_OPERATOR")
         .env_remove("KEYRAFT_SOCKET")

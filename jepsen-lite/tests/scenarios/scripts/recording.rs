@@ -16,9 +16,11 @@ pub fn select(selection: &str, text: &str, json: &Value) -> Result<Vec<String>, 
     }
     let mut lines = Vec::new();
     for item in format!(" {selection}").split(" /").skip(1) {
-        let (filters, end) = item.split_at(item.rfind(']').unwrap_or(0));
-        let (end, expected) = end.split_once('=').map_or((end, None), |(end, value)| (end, Some(value)));
-        let found = part(json, &format!("{filters}{end}"));
+        let is_outside_brackets =
+            |at: &usize| item[..*at].matches('[').count() == item[..*at].matches(']').count();
+        let equals = item.match_indices('=').map(|(at, _)| at).find(is_outside_brackets);
+        let (pointer, expected) = equals.map_or((item, None), |at| (&item[..at], Some(&item[at + 1..])));
+        let found = part(json, pointer);
         match expected.map(serde_json::from_str::<Value>) {
             None => lines.push(format!("/{item} {found}")),
             Some(Ok(expected)) if expected == found => {}
@@ -72,7 +74,7 @@ impl Placeholders {
             let time = time_length(rest);
             let (word, after) = rest.split_at(time.unwrap_or(word.max(first.len_utf8())));
             replaced += &match variables.iter().find(|(_, value)| *value == word) {
-                _ if time.is_some() => "<time>".into(),
+                _ if time.is_some() => "<time>".to_string(),
                 _ if word.len() < RANDOM_DIGITS_MIN || !word.bytes().all(|c| c.is_ascii_hexdigit()) => {
                     word.into()
                 }
