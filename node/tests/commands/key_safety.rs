@@ -28,6 +28,16 @@ fn keys_are_moved_protected_deleted_and_restored_only_as_intended() {
     assert!(column(&member, "key list --deleted", "object").is_empty());
 }
 
+#[test]
+fn deletion_of_a_version_says_that_its_ring_may_stop_encrypting() {
+    let member = Member::serving("");
+    member.json("key-ring create orders");
+    member.json("key-ring rotate orders");
+    let newest = column(&member, "key list", "object").remove(1);
+    let [_, stderr] = texts(&member, &format!("key delete {newest}"));
+    assert!(stderr.contains("encrypts nothing until you run 'keyraft key-ring rotate orders'"), "{stderr}");
+}
+
 /// One field of all objects in a command's result.
 fn column(member: &Member, line: &str, field: &str) -> Vec<Value> {
     member.json(line)["objects"].as_array().expect("has rows").iter().map(|row| row[field].clone()).collect()

@@ -9,8 +9,8 @@
 //! | --- | --- |
 //! | `a: key list` | runs a command on the machine `a`, `b`, `c` or `d`. It has to succeed |
 //! | `a 5: key show none` | the same with another exit code |
-//! | `a: key list \| text` | records the result. Errors, warnings and notes on standard error are always recorded |
-//! | `a: status \| grep WORDS` | records the lines of the result that have these words |
+//! | `a: key list \| text` | records the result |
+//! | `a: status \| has WORDS` | asserts that the result has these words. `lacks` is the opposite |
 //! | `a: key list \| /objects/*/label /quorum=true` | records a part of the JSON, and asserts the value of another one |
 //! | `a: export > FILE` | writes the result to a file |
 //! | `until a: status \| /verdict="ok"` | repeats a command until its exit code and its conditions hold |
@@ -22,13 +22,14 @@
 //! | `define NAME` | makes the following lines that begin with `>` a directive, in which `$ARGS` is the rest of its line |
 //!
 //! In a pointer, `*` selects all elements of a list, and `[who=root,action=key create]` those with these fields. A list also
-//! has `last` and `count`, and several JSON values are a list. The indented lines are the recording. Long numbers in
-//! hexadecimal are random, so they appear as the variable that has them, or as `<hex1>`, `<hex2>` and so on. `common.txt` runs
-//! before every script.
+//! has `last` and `count`, and several JSON values are a list. The indented lines are the recording, which has all that
+//! commands print on standard error, unless they succeed and their JSON is selected. Long numbers in hexadecimal are random, so
+//! they appear as the variable that has them, or as `<hex1>`, `<hex2>` and so on. `common.txt` runs before every script.
 //!
-//! The simulated token has AES, HMAC and Ed25519 keys. A test needs real processes for other keys, for TLS, for standard
-//! input and terminals, for the module and the library, and for what the program prints around a command: the request
-//! that waits for approval, the warning of a list without a quorum, and the errors of commands for stopped members.
+//! The simulated token has AES, HMAC and Ed25519 keys. A test needs real processes for other keys, for TLS, for standard input
+//! and terminals, for the module and the library, which `key-ring` and `value watch` use, for an operator that ends its own
+//! access, and for what the program prints around a command: the request that waits for approval, the warning of a list without
+//! a quorum, and the errors of commands for stopped members.
 
 mod recording; // selects what is recorded, and replaces what is random (pure)
 mod runner; // executes the lines

@@ -9,10 +9,12 @@ const TIME: &str = "0000-00-00T00:00:00";
 
 /// The lines that the text behind a command's `|` selects. An error is a condition that does not hold.
 pub fn select(selection: &str, text: &str, json: &Value) -> Result<Vec<String>, String> {
-    if selection == "text" || selection.starts_with("grep ") {
-        let words = selection.strip_prefix("grep ").unwrap_or_default();
-        let lines = Vec::from_iter(text.lines().filter(|line| line.contains(words)).map(String::from));
-        return Ok(if lines.is_empty() { vec!["(nothing)".into()] } else { lines });
+    match selection.split_once(' ').unwrap_or((selection, "")) {
+        ("text", "") => return Ok(text.lines().map(String::from).collect()),
+        ("has", words) if text.contains(words) => return Ok(Vec::new()),
+        ("lacks", words) if !text.is_empty() && !text.contains(words) => return Ok(Vec::new()),
+        (first, _) if first.is_empty() || first.starts_with('/') => {}
+        _ => return Err(format!("'{selection}' does not hold")),
     }
     let mut lines = Vec::new();
     for item in format!(" {selection}").split(" /").skip(1) {
@@ -106,8 +108,10 @@ fn selections_record_parts_and_refuse_wrong_conditions() {
     let json = serde_json::json!({"rows": [{"who": "a b", "id": 1}, {"who": "c", "id": 2}]});
     let selected = select("/rows/[who=a b]/id=[1] /rows/*/id /rows/1/who /none", "", &json);
     assert_eq!(selected.expect("holds"), ["/rows/*/id [1,2]", "/rows/1/who \"c\"", "/none null"]);
-    for wrong in ["/rows/[who=c]/id=[1]", "/rows/0/id=2", "/none=[]", "/none=no JSON"] {
-        assert!(select(wrong, "", &json).is_err(), "{wrong}");
+    for wrong in
+        ["/rows/[who=c]/id=[1]", "/rows/0/id=2", "/none=[]", "/none=no JSON", "has b", "lacks a", "txt"]
+    {
+        assert!(select(wrong, "a", &json).is_err(), "{wrong}");
     }
 }
 

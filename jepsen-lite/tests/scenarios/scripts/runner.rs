@@ -195,7 +195,9 @@ impl Runner {
             write_private(file.as_ref(), &text);
         }
         self.record(selected);
-        self.record(errors.lines());
+        if exit != 0 || json_option.is_none() {
+            self.record(errors.lines());
+        }
         self.last_errors = errors;
         Ok(())
     }

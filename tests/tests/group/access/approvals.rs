@@ -169,6 +169,7 @@ async fn operator_gets_no_value_of_a_readable_key_under_a_rule() {
     run_json(&group, "value put disk --in new").await;
     let guess = [(A::VALUE, AttributeValue::Bytes(b"new".into()))].into();
     assert_eq!(objects.find(&guess, None).await.expect("searches").0, []);
+    assert!(run(&group, 0, "value watch", Refused).await.contains("use a client"));
     let unusable = [(A::DECRYPT, Bool(false))].into();
     let refusal = objects.set_attributes(key, &unusable).await.expect_err("waits");
     for who in ["ann", "bob"] {
@@ -222,4 +223,24 @@ async fn library_deletes_a_pair_with_one_request() {
     }
     delete().await.expect("is approved");
     assert_eq!(run_json(&group, "key list").await["objects"], json!([]));
+}
+
+#[tokio::test]
+async fn versions_of_a_key_ring_are_deleted_and_retired_after_one_request() {
+    let group = form(1).await;
+    run_all(&group, "", &format!("key-ring create r{}\n{RULE}", "\nkey-ring rotate r".repeat(3)), Done).await;
+    let versions = run_json(&group, "key-ring show r").await["versions"].clone();
+    run_approved(
+        &group,
+        &format!("key delete key-ring/r/{}", versions[3].as_str().expect("is text")),
+        "delete",
+    )
+    .await;
+    assert_eq!(run_json(&group, "key-ring show r").await["current"], Value::Null);
+
+    run(&group, 0, "key-ring retire r --below 3", NeedsApproval).await;
+    let request = &run_json(&group, "approval list").await["requests"][0];
+    approve(&group, "bob", request).await;
+    approve(&group, "eve", request).await;
+    assert_eq!(run_json(&group, "key-ring retire r --below 3").await["versions"], json!([versions[2]]));
 }

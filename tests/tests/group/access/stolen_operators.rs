@@ -147,3 +147,17 @@ async fn operator_gets_the_answer_that_ends_its_own_access_while_a_member_is_abs
     run_all(&group, "--operator ann-2 ", "operator list\noperator remove ann", Done).await;
     assert_eq!(run_json(&group, "operator list").await["operators"], json!([]));
 }
+
+#[tokio::test]
+async fn any_operator_replaces_its_own_key_within_its_limits_and_suspends_itself() {
+    let group = form(1).await;
+    run_json(&group, "operator set eve --partition default").await;
+    let lines = "bob operator add bob --replace --out bob-2\neve operator add eve --replace --out eve-2";
+    run_all(&group, "--operator ", lines, Done).await;
+    let all = &run_json(&group, "operator list").await["operators"];
+    assert_eq!(json!([all[1]["partitions"], all[2]["partitions"]]), json!([["ca"], ["default"]]));
+    let lines =
+        "approval set --required 2 --approvers bob,eve --partition ca\n--operator ann operator suspend ann";
+    run_all(&group, "", lines, Done).await;
+    assert_eq!(suspended(&group).await, json!(["ann"]));
+}

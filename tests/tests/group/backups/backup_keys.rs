@@ -79,6 +79,37 @@ async fn chosen_keys_return_once_from_a_retired_generation() {
     assert!(refused.stderr.contains("protected"), "{}", refused.text());
 }
 
+#[tokio::test]
+async fn earlier_version_of_a_ring_returns_only_to_decrypt() {
+    let group = form().await;
+    run_lines(&group, "partition create other\nkey-ring create orders\nkey-ring rotate orders").await;
+    let listed = run_json(&group, "key list").await;
+    let labels = listed["objects"].as_array().expect("lists").iter().filter_map(|row| row["label"].as_str());
+    let [first, second] = Vec::from_iter(labels)[..] else { panic!("{listed}") };
+    let encrypt = async |partition: &str, exit| {
+        let line = format!("key encrypt {first} --partition {partition} --in so-pin --out sealed");
+        run(&group, 0, &line, exit).await
+    };
+    let lines =
+        format!("backup create keys.backup\nkey delete {first}\nkey purge {first}\nkey delete {second}");
+    run_lines(&group, &lines).await;
+    run_lines(&group, &format!("backup restore {FILE} --key {first}")).await;
+    encrypt("default", Exit::Refused).await;
+
+    run_lines(&group, &format!("key delete {first}\nbackup restore {FILE} --key {first} --partition other"))
+        .await;
+    encrypt("other", Exit::Done).await;
+    run_lines(&group, &format!("key move {first} --partition other --to default")).await;
+    encrypt("default", Exit::Refused).await;
+
+    run_lines(&group, "key-ring create cards\nkey-ring rotate cards").await;
+    let listed = run_json(&group, "key list").await;
+    let labels = listed["objects"].as_array().expect("lists").iter().filter_map(|row| row["label"].as_str());
+    let [_, earlier, newest] = Vec::from_iter(labels)[..] else { panic!("{listed}") };
+    run_lines(&group, &format!("key move {newest} --to other")).await;
+    run(&group, 0, &format!("key encrypt {earlier} --in so-pin --out sealed"), Exit::Refused).await;
+}
+
 #[test]
 fn chosen_keys_return_to_a_cloning_group() {
     with_cloning(chosen_keys_return_once_from_a_retired_generation);
