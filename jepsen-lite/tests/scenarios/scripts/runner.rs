@@ -73,6 +73,8 @@ impl Runner {
             writeln!(printed, "{}", step.join("\n")).expect("writes");
             let body = step[1..].iter().map(|line| line.strip_prefix("> ").unwrap_or(&line[1..]).to_string());
             let result = self.run_line(step[0], body.collect());
+            // A directive often gets the same refusal for many commands.
+            self.recorded.dedup();
             for line in self.recorded.drain(..) {
                 writeln!(printed, "{INDENT}{line}").expect("writes");
             }
@@ -104,7 +106,8 @@ impl Runner {
             "define" => drop(self.directives.insert(name.into(), body)),
             "take" => {
                 let found = part(&self.last_json, argument.trim_start_matches('/'));
-                assert!(!found.is_null(), "{argument} is not in {}", self.last_json);
+                let first = found.as_array().map_or(&found, |list| list.first().unwrap_or(&Value::Null));
+                assert!(!first.is_null(), "{argument} is not in {}", self.last_json);
                 self.variables.insert(name.into(), plain(&found));
             }
             "quote" => {
