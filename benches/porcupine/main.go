@@ -2,6 +2,7 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"hash/maphash"
 	"log"
@@ -25,9 +26,9 @@ var model = porcupine.Model{
 	Hash:           func(state interface{}) uint64 { return maphash.String(seed, state.(string)) },
 	Step: func(state, call, end interface{}) (bool, interface{}) {
 		switch op := end.(operation); op.function {
-		case "get":
+		case "get-text":
 			return op.text == state.(string), state
-		case "put":
+		case "put-text":
 			return true, op.text
 		default:
 			return true, state.(string) + op.text
@@ -48,24 +49,37 @@ func partitionByKey(events []porcupine.Event) [][]porcupine.Event {
 	return partitions
 }
 
-// Each line is like {:process 0, :type :ok, :f :get, :key "4", :value "x 0 1 y"}.
+// Each line is like [0,{"call":[{"client":0},{"op":"put-text","name":"4","text":"x 0 1 y"}]}], or the end of a call.
 func parse(history string) []porcupine.Event {
 	var events []porcupine.Event
-	calls := map[string]int{}
+	calls := map[float64]porcupine.Event{}
 	for number, line := range strings.Split(strings.TrimSpace(history), "\n") {
-		fields := strings.SplitN(strings.Trim(line, "{}"), ", ", 5)
-		if len(fields) != 5 {
-			log.Fatalf("line %d is not an event", number+1)
+		var event struct{ Call, End []interface{} }
+		if err := json.Unmarshal([]byte(line), &[]interface{}{new(uint64), &event}); err != nil {
+			log.Fatalf("line %d: %v", number+1, err)
 		}
-		process, kind := fields[0], porcupine.ReturnEvent
-		if fields[1] == ":type :invoke" {
-			calls[process], kind = number, porcupine.CallEvent
+		if event.Call != nil {
+			op := operation{field(event.Call[1], "op"), field(event.Call[1], "name"), field(event.Call[1], "text")}
+			calls[client(event.Call[0])] = porcupine.Event{Kind: porcupine.CallEvent, Value: op, Id: number}
+			events = append(events, calls[client(event.Call[0])])
+			continue
 		}
-		text := strings.Trim(strings.TrimPrefix(fields[4], ":value "), `"`)
-		op := operation{strings.TrimPrefix(fields[2], ":f :"), fields[3], text}
-		events = append(events, porcupine.Event{Kind: kind, Value: op, Id: calls[process]})
+		call := calls[client(event.End[0])]
+		op := call.Value.(operation)
+		op.text += field(event.End[1], "text")
+		events = append(events, porcupine.Event{Kind: porcupine.ReturnEvent, Value: op, Id: call.Id})
 	}
 	return events
+}
+
+func client(process interface{}) float64 {
+	return process.(map[string]interface{})["client"].(float64)
+}
+
+func field(object interface{}, name string) string {
+	fields, _ := object.(map[string]interface{})
+	text, _ := fields[name].(string)
+	return text
 }
 
 func main() {

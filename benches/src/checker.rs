@@ -81,7 +81,29 @@ async fn build_porcupine(dir: &Path) -> Result<Porcupine, String> {
     }
     run_go(dir, &["build", "-mod=mod", "-buildvcs=false", "-o", "porcupine"]).await?;
     let module = run_go(dir, &["list", "-m", "-f", "{{.Dir}}", PORCUPINE_MODULE]).await?;
-    Ok(Porcupine { program: dir.join("porcupine"), history: Path::new(module.trim()).join(HISTORY) })
+    let text =
+        std::fs::read_to_string(Path::new(module.trim()).join(HISTORY)).map_err(|error| error.to_string())?;
+    let (history, lines) =
+        (dir.join("history.jsonl"), text.lines().map(convert_event).collect::<Option<String>>());
+    write_private(&history, &lines.ok_or("its history has another format")?)
+        .map_err(|error| error.message)?;
+    Ok(Porcupine { program: dir.join("porcupine"), history })
+}
+
+/// Converts a line such as `{:process 0, :type :ok, :f :get, :key "4", :value "x 0 1 y"}` to one of jepsen-lite.
+fn convert_event(line: &str) -> Option<String> {
+    let values = line
+        .trim_end_matches('}')
+        .split(", ")
+        .map(|field| Some(field.split_once(' ')?.1.trim_start_matches(':')));
+    let [process, kind, op, name, text] = values.collect::<Option<Vec<_>>>()?[..] else { return None };
+    let (event, body) = match (kind, op) {
+        ("invoke", "get") => ("call", format!(r#"{{"op":"get-text","name":{name}}}"#)),
+        ("invoke", _) => ("call", format!(r#"{{"op":"{op}-text","name":{name},"text":{text}}}"#)),
+        (_, "get") => ("end", format!(r#"{{"text":{text}}}"#)),
+        _ => ("end", r#""done""#.into()),
+    };
+    Some(format!("[0,{{\"{event}\":[{{\"client\":{process}}},{body}]}}]\n"))
 }
 
 /// Returns the output, or the error in one line.
@@ -104,7 +126,7 @@ async fn generate_history(jepsen_lite: &Path, dir: &Path, seed: u64) -> Result<P
     if !output.status.success() {
         return Err(unexpected_output(&command, "a history", &output));
     }
-    let path = dir.join(format!("history-{seed}.edn"));
+    let path = dir.join(format!("history-{seed}.jsonl"));
     write_private(&path, &String::from_utf8_lossy(&output.stdout))?;
     Ok(path)
 }

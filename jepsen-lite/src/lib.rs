@@ -1,10 +1,10 @@
-//! Fault tests for keyraft. docs/internals/fault-testing.md says how to run them, and lists every fault and checker.
+//! Fault tests for keyraft. jepsen-lite/README.md says how to run them, and lists every fault and checker.
 //!
 //! # Three kinds of test
 //!
 //! Each kind finds defects that the others cannot.
 //!
-//! - A *run* looks for races. Many clients call at the same time ([`workload`], [`tenants`], [`values`]) while the
+//! - A *run* looks for races. Many clients call at the same time ([`workload`]) while the
 //!   [`nemesis`] injects faults. Every call and its end go into a [`history`], which pure functions judge afterwards
 //!   ([`checker`]). Calls overlap, so no single state is expected: [`wgl`] searches for an order of the calls that a
 //!   sequential [`model`] permits.
@@ -26,24 +26,20 @@
 
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 
-pub mod checker; // properties of a run
-pub mod edn; // values in histories
-pub mod generator; // histories for measuring the linearizability checker
-pub mod history; // events of a run, and history files
-pub mod isolation; // periods with weaker guarantees for reads
-pub mod leaks; // search for plaintext keys
+pub mod checker; // the guarantees that a run must keep
+pub mod environment; // what differs between simulated and real members
+pub mod history; // the events of a run
+pub mod leaks; // the search for keys in clear
 pub mod life; // a group's whole life, compared with a model
 pub mod limits; // limits
-pub mod linearizability; // linearizability of a history
-pub mod model; // sequential models
-pub mod nemesis; // schedule and effect of faults
+pub mod model; // what one client after the other would see
+pub mod nemesis; // the schedule and the effect of faults
 pub mod netns; // real members, clients and faults
-pub mod observations; // observation of members
+pub mod observations; // the observation of members
+pub mod op; // the operations of clients
 pub mod report; // results, timeline and plots
-mod retired_smks; // when a locked group may lose a session key
 pub mod rng; // random numbers from a seed
 pub mod sim; // simulated members, one process per seed
-pub mod tenants; // the workload for keyraft's partitions
-pub mod values; // the workload for values
-pub mod wgl; // search for a linearization
-pub mod workload; // operations of clients
+pub mod texts; // histories that test and measure the search
+pub mod wgl; // the search for a linearization
+pub mod workload; // the clients of a run

@@ -4,10 +4,6 @@ use std::time::Duration;
 
 /// Maximum length of a history file, bytes.
 pub const FILE_MAX_BYTES: u64 = 256 * 1024 * 1024;
-/// Events in a history.
-pub const EVENTS_MAX: usize = 2_000_000;
-/// Nesting depth of a value.
-pub const DEPTH_MAX: usize = 32;
 /// Steps of the search for a linearization, for all keys of a history. Beyond that the result is `unknown`.
 pub const STEPS_MAX: u64 = 50_000_000;
 /// Steps of the search for one key before the next key has its turn.

@@ -10,20 +10,16 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use keyraft_core::domain::ServiceMode;
 use keyraft_core::mutant::Mutant;
-use keyraft_jepsen_lite::checker::Findings;
-use keyraft_jepsen_lite::generator::generate_history;
-use keyraft_jepsen_lite::history::{HistoryError, read, write_edn};
-use keyraft_jepsen_lite::isolation::Mode;
-use keyraft_jepsen_lite::linearizability::{
-    BUDGET, LinearizabilityResult, check_linearizability, describe_event,
-};
+use keyraft_jepsen_lite::checker::{Findings, LinearizabilityResult, check_linearizability};
+use keyraft_jepsen_lite::history::History;
 use keyraft_jepsen_lite::nemesis::{Fault, parse_faults};
 use keyraft_jepsen_lite::netns::{
     FAULTS, Job, OUTSIDE_FAULTS, Options, check_release_build, run, run_clients,
 };
+use keyraft_jepsen_lite::op::{Workload, WorkloadConfig};
 use keyraft_jepsen_lite::sim::{Access, SeedRange, YearOptions};
+use keyraft_jepsen_lite::texts::generate_history;
 use keyraft_jepsen_lite::wgl::Verdict;
-use keyraft_jepsen_lite::workload::{Workload, WorkloadConfig};
 use keyraft_jepsen_lite::{limits, report};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -45,10 +41,10 @@ enum Command {
     /// Check a history for linearizability. The last line is linearizable, not-linearizable or unknown (exit
     /// code 0, 1, 2).
     Check {
-        /// Log of jepsen.util, or events as EDN maps or JSON objects
+        /// A history.jsonl
         file: PathBuf,
         /// Maximum number of steps
-        #[arg(long, default_value_t = BUDGET)]
+        #[arg(long, default_value_t = limits::STEPS_MAX)]
         steps: u64,
     },
     /// Run clients and faults on a new group, and check the results (exit code 0 if all checks pass,
@@ -95,22 +91,8 @@ enum Command {
     /// Internal: the clients of a run.
     #[command(hide = true)]
     Clients {
-        #[arg(long)]
-        module: PathBuf,
-        #[arg(long)]
-        socket: Vec<PathBuf>,
-        #[arg(long, value_parser = workload)]
-        workload: Workload,
-        #[arg(long)]
-        clients: usize,
-        #[arg(long)]
-        labels: usize,
-        #[arg(long)]
-        members: usize,
-        #[arg(long)]
-        seed: u64,
-        #[arg(long)]
-        base: u64,
+        /// As JSON
+        job: String,
     },
 }
 
@@ -123,21 +105,6 @@ enum Level {
     Netns,
     /// The released program and module as normal local processes. Only the faults kill and pause.
     Outside,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Isolated {
-    Serve,
-    Fence,
-}
-
-impl Isolated {
-    fn mode(self) -> Mode {
-        match self {
-            Self::Serve => Mode::Serve,
-            Self::Fence => Mode::Fence,
-        }
-    }
 }
 
 #[derive(Debug, Args)]
@@ -157,7 +124,7 @@ struct Run {
     /// Operations of the clients: lives, register, set, sessions, tenants (keyraft's partitions), values, or mix for all of them
     #[arg(long, value_parser = workload, default_value = "mix")]
     workload: Workload,
-    /// Faults, separated by commas, or 'all'. See docs/internals/fault-testing.md for a list. By default none. A
+    /// Faults, separated by commas, or 'all'. See jepsen-lite/README.md for a list. By default none. A
     /// simulated seed selects some of them
     #[arg(long, value_delimiter = ',')]
     nemesis: Vec<String>,
@@ -175,8 +142,8 @@ struct Run {
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     labels: u8,
     /// Option isolated_service of the group: behaviour of members without a quorum
-    #[arg(long, value_enum, default_value_t = Isolated::Serve)]
-    mode: Isolated,
+    #[arg(long, value_parser = ["serve", "fence"], default_value = "serve")]
+    mode: String,
     #[command(flatten)]
     service: Service,
     /// Directory for the history and the reports
@@ -259,14 +226,14 @@ fn main() -> ExitCode {
         Command::SimOne { run, keep } => simulated::run_seed(&run, keep),
         Command::Generate { seed, stale_reads } => {
             let stdout = std::io::BufWriter::new(std::io::stdout());
-            let written = write_edn(&generate_history(seed, stale_reads), stdout);
+            let written = generate_history(seed, stale_reads).write(stdout);
             written.map(|()| 0).map_err(|error| format!("writing the history: {error}"))
         }
         Command::Report { dir } => recreate_report(&dir),
-        Command::Clients { module, socket, workload, clients, labels, members, seed, base } => {
-            let config = WorkloadConfig { workload, clients, labels, members, seed };
-            run_clients(&Job { module, sockets: socket, config, base }).map(|()| 0)
-        }
+        Command::Clients { job } => serde_json::from_str::<Job>(&job)
+            .map_err(|error| error.to_string())
+            .and_then(|job| run_clients(&job))
+            .map(|()| 0),
     };
     match outcome {
         Ok(code) => ExitCode::from(code),
@@ -278,21 +245,16 @@ fn main() -> ExitCode {
 }
 
 fn check(file: &Path, steps: u64) -> Result<u8, String> {
-    let history = read(file).map_err(|error| error.to_string())?;
-    let in_file = |error: HistoryError| format!("{}: {error}", file.display());
-    let found = check_linearizability(&history, steps).map_err(in_file)?;
-    let LinearizabilityResult { operations, checked, keys, steps, .. } = &found;
-    print_line(format_args!("{operations} operations, {checked} checked, {keys} keys, {steps} steps"))?;
-    if let Some(counterexample) = &found.counterexample {
-        let key = counterexample.key.as_ref().map(|key| format!(" of '{key}'")).unwrap_or_default();
-        let line = history.line(counterexample.to);
+    let found = check_linearizability(&History::read(file)?, steps)
+        .map_err(|why| format!("{}: {why}", file.display()))?;
+    let LinearizabilityResult { operations, checked, names, steps, .. } = &found;
+    print_line(format_args!("{operations} operations, {checked} checked, {names} keys, {steps} steps"))?;
+    if let Some(record) = &found.counterexample {
         print_line(format_args!(
-            "no order{key} explains line {line}; the operation without a valid position:"
+            "no order explains lines {} and {}: {record}",
+            record.called + 1,
+            record.answered + 1
         ))?;
-        for event in [counterexample.from, counterexample.to] {
-            let what = history.events.get(event).map(describe_event).unwrap_or_default();
-            print_line(format_args!("  line {}: {what}", history.line(event)))?;
-        }
     }
     print_line(found.verdict)?;
     Ok(match found.verdict {
@@ -355,7 +317,7 @@ fn options(arguments: &Run) -> Result<Options, String> {
         return Err("network namespaces need root: run as root".into());
     }
     let faults = parse_faults(&arguments.nemesis, level, supported)?;
-    if faults.contains(&Fault::Snapshot) && matches!(arguments.mode, Isolated::Fence) {
+    if faults.contains(&Fault::Snapshot) && arguments.mode == "fence" {
         return Err("'snapshot' switches the group between serve and fence: give --mode serve".into());
     }
     let program = "cargo build --package keyraft-node --bin keyraft";
@@ -366,17 +328,16 @@ fn options(arguments: &Run) -> Result<Options, String> {
         check_release_build(&keyraft)?;
         check_release_build(&module)?;
     }
-    let (time, mode) = (arguments.time.unwrap_or(DEFAULT_SECONDS), arguments.mode.mode());
+    let (time, mode) = (arguments.time.unwrap_or(DEFAULT_SECONDS), &arguments.mode);
     let mut command = format!(
         "jepsen-lite run --rung {level} --workload {} --nemesis '{}' --time {time} --seed {} --members {} \
-         --clients {} --labels {} --mode {}",
+         --clients {} --labels {} --mode {mode}",
         arguments.workload.name(),
         arguments.nemesis.join(","),
         arguments.seed.first,
         arguments.members,
         arguments.clients,
         arguments.labels,
-        mode.name()
     );
     for (name, path) in [("keyraft", &arguments.keyraft), ("module", &arguments.module)] {
         command.extend(path.iter().map(|path| format!(" --{name} {}", path.display())));
@@ -392,7 +353,7 @@ fn options(arguments: &Run) -> Result<Options, String> {
         config: arguments.workload_config(),
         faults,
         time: Duration::from_secs(time),
-        mode,
+        is_fenced: mode == "fence",
         out: arguments.out.clone(),
         command,
     })
@@ -426,7 +387,7 @@ fn run_real_members(arguments: &Run) -> Result<u8, String> {
 }
 
 fn recreate_report(dir: &Path) -> Result<u8, String> {
-    let history = read(&dir.join(report::HISTORY)).map_err(|error| error.to_string())?;
+    let history = History::read(&dir.join(report::HISTORY))?;
     print_findings(&report::create_reports(dir, &history)?)
 }
 

@@ -4,16 +4,12 @@ use crate::terminal::print_line;
 use crate::{Run, handle_signals};
 use indicatif::{ProgressBar, ProgressStyle};
 use keyraft_core::clock::Clock;
-use keyraft_jepsen_lite::nemesis::{Fault, parse_faults};
+use keyraft_jepsen_lite::checker::missing_in_all_seeds;
+use keyraft_jepsen_lite::nemesis::parse_faults;
 use keyraft_jepsen_lite::report;
 use keyraft_jepsen_lite::sim::{
-    BY_VALUE, FAULTS, Options, Plan, SeedResult, SeedTotals, simulate_and_check, simulate_seeds,
-    value_write_under,
+    FAULTS, Options, Plan, SeedResult, SeedTotals, simulate_and_check, simulate_seeds,
 };
-use keyraft_jepsen_lite::tenants::required_calls;
-use keyraft_jepsen_lite::values;
-use keyraft_jepsen_lite::workload::Workload;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -36,7 +32,7 @@ fn options(arguments: &Run) -> Result<Options, String> {
         config: arguments.workload_config(),
         faults: parse_faults(&arguments.nemesis, "sim", FAULTS)?,
         time: Duration::from_secs(arguments.time.unwrap_or(DEFAULT_SECONDS)),
-        mode: arguments.mode.mode(),
+        is_fenced: arguments.mode == "fence",
         service_mode: arguments.service.service_mode,
         access: arguments.service.access,
         command: rerun_command(arguments, arguments.seed.first),
@@ -53,7 +49,7 @@ fn shared_arguments(arguments: &Run) -> Vec<String> {
         ("--members", arguments.members.to_string()),
         ("--clients", arguments.clients.to_string()),
         ("--labels", arguments.labels.to_string()),
-        ("--mode", arguments.mode.mode().name().into()),
+        ("--mode", arguments.mode.clone()),
         ("--service-mode", arguments.service.service_mode.name().into()),
         ("--access", arguments.service.access.name().into()),
     ];
@@ -133,7 +129,11 @@ pub fn run(arguments: &Run) -> Result<u8, String> {
         print_line(format_args!("coverage of all seeds is checked from {COVERAGE_SEEDS_MIN} seeds on"))?;
         return Ok(u8::from(!totals.failed.is_empty()));
     }
-    let missing = missing_coverage(&totals, &faults, arguments.workload);
+    let mut missing =
+        missing_in_all_seeds(&totals.counts, totals.seeds as usize, arguments.workload, &faults);
+    let blind = totals.blind.iter().filter(|(_, seeds)| **seeds * BLIND_ONE_OF > totals.seeds);
+    missing
+        .extend(blind.map(|(checker, seeds)| format!("'{checker}' had nothing to check in {seeds} seeds")));
     if missing.is_empty() {
         print_line("ok   coverage of all seeds")?;
     }
@@ -141,39 +141,6 @@ pub fn run(arguments: &Run) -> Result<u8, String> {
         print_line(format_args!("FAIL coverage of all seeds: {missing}"))?;
     }
     Ok(u8::from(!totals.failed.is_empty() || !missing.is_empty()))
-}
-
-/// What all seeds together should have done, but did not.
-fn missing_coverage(totals: &SeedTotals, faults: &[Fault], workload: Workload) -> Vec<String> {
-    let none = |counts: &BTreeMap<String, u64>, name: &str| counts.get(name).is_none_or(|count| *count == 0);
-    let faults_missed = faults.iter().filter(|fault| none(&totals.counts.commits, fault.name()));
-    let functions = workload.functions();
-    let calls = functions.iter().map(|function| function.name()).chain([BY_VALUE]);
-    let in_tenants = required_calls(true).filter(|_| workload.has_tenants());
-    let under_faults = faults.iter().copied().map(value_write_under);
-    let of_values = values::REQUIRED_CALLS.map(String::from).into_iter().chain(under_faults);
-    let of_values = of_values.filter(|_| workload.has_values());
-    let calls_missed = calls
-        .map(str::to_string)
-        .chain(in_tenants)
-        .chain(of_values)
-        .filter(|name| none(&totals.counts.calls, name));
-    let mut missing: Vec<String> =
-        faults_missed.map(|fault| format!("nothing was changed under {}", fault.name())).collect();
-    missing.extend(calls_missed.map(|name| format!("no '{name}' was answered")));
-    let blind = totals.blind.iter().filter(|(_, seeds)| **seeds * BLIND_ONE_OF > totals.seeds);
-    missing
-        .extend(blind.map(|(checker, seeds)| format!("'{checker}' had nothing to check in {seeds} seeds")));
-    if faults.iter().any(|fault| fault.forces_election()) && totals.counts.primaries <= totals.seeds {
-        missing.push(format!(
-            "{} primaries in {} seeds: no primary was elected at the end",
-            totals.counts.primaries, totals.seeds
-        ));
-    }
-    if faults.contains(&Fault::Snapshot) && totals.counts.snapshots == 0 {
-        missing.push("no snapshot was taken".into());
-    }
-    missing
 }
 
 /// An error if no seed has detected the defect.

@@ -15,9 +15,37 @@
 //! result depends only on the history. It is [`Verdict::Unknown`] when a limit is reached.
 
 use crate::limits;
-use crate::model::{Model, Step};
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::hash::{BuildHasherDefault, DefaultHasher};
+use std::fmt::Debug;
+use std::hash::{BuildHasherDefault, DefaultHasher, Hash};
+
+/// The effect of an operation on a state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step<S> {
+    /// It is impossible in this state.
+    Impossible,
+    /// It does not change the state.
+    Same,
+    /// It leads to this state.
+    To(S),
+}
+
+/// A sequential object.
+pub trait Model: Clone {
+    /// Its operations.
+    type Op: Clone + Debug + PartialEq + Eq + Hash;
+    /// Its state.
+    type State: Clone + Debug + PartialEq + Eq + Hash;
+
+    /// The initial state.
+    fn initial_state(&self) -> Self::State;
+    /// The effect of an operation.
+    fn step(&self, state: &Self::State, op: &Self::Op) -> Step<Self::State>;
+    /// True if the operation never changes a state.
+    fn is_read_only(&self, op: &Self::Op) -> bool;
+    /// The approximate size of a state in memory, bytes.
+    fn state_bytes(&self, state: &Self::State) -> usize;
+}
 
 /// The result for a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
@@ -291,7 +319,7 @@ impl<M: Model> Resumable for Search<M> {
     }
 }
 
-fn earlier_equal_operations<O: Eq + std::hash::Hash>(ops: &[Timed<O>]) -> Vec<Option<usize>> {
+fn earlier_equal_operations<O: Eq + Hash>(ops: &[Timed<O>]) -> Vec<Option<usize>> {
     let mut order: Vec<usize> = (0..ops.len()).filter(|op| ops[*op].returned.is_none()).collect();
     order.sort_by_key(|op| ops[*op].called);
     let mut last: HashMap<&O, usize, Hasher> = HashMap::default();
@@ -340,26 +368,27 @@ pub fn run_round_robin(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Register, RegisterOp};
+    use crate::model::{Fact, Keyraft};
+    use crate::op::Condition;
 
     /// Concurrent writes of 0, 1, ..., and then a read. If the value was not written, the search has to try
     /// every subset of the writes.
-    fn writes_and_read(writes: usize, read: i64) -> Box<dyn Resumable> {
+    fn writes_and_read(writes: usize, read: u64) -> Box<dyn Resumable> {
         let write = |at: usize| Timed {
-            op: RegisterOp::Write(Some(at as i64)),
+            op: Fact::Write { content: Some(at as u64), revision: None, condition: Condition::Always },
             called: at,
             returned: Some(writes + at),
         };
         let mut ops: Vec<_> = (0..writes).map(write).collect();
-        ops.push(Timed { op: RegisterOp::Read(Some(read)), called: 100, returned: Some(101) });
-        Box::new(Search::new(Register, ops))
+        ops.push(Timed { op: Fact::Content(Some(read)), called: 100, returned: Some(101) });
+        Box::new(Search::new(Keyraft, ops))
     }
 
     #[test]
     fn long_searches_do_not_delay_a_failure() {
         for position in 0..3 {
-            let mut searches = vec![writes_and_read(30, -1), writes_and_read(30, -1)];
-            searches.insert(position, writes_and_read(2, -1));
+            let mut searches = vec![writes_and_read(30, 99), writes_and_read(30, 99)];
+            searches.insert(position, writes_and_read(2, 99));
             let result = run_round_robin(searches, 1_000_000, usize::MAX);
             assert_eq!(result.violation, Some(Violation { called: 100, returned: 101 }));
             assert!(result.steps < 3 * limits::SLICE_STEPS, "{result:?}");
@@ -368,7 +397,7 @@ mod tests {
 
     #[test]
     fn pauses_change_neither_the_result_nor_the_steps() {
-        for read in [0, -1] {
+        for read in [0, 99] {
             let run = |slice: u64| {
                 let (mut search, mut steps) = (writes_and_read(6, read), 0);
                 let progress = std::iter::repeat_with(|| search.resume(slice, &mut steps))
@@ -381,7 +410,7 @@ mod tests {
 
     #[test]
     fn budget_applies_to_all_searches_together() {
-        let searches = vec![writes_and_read(30, -1), writes_and_read(30, -1), writes_and_read(2, 0)];
+        let searches = vec![writes_and_read(30, 99), writes_and_read(30, 99), writes_and_read(2, 0)];
         let result = run_round_robin(searches, 10_000, usize::MAX);
         assert_eq!(result.verdict, Verdict::Unknown);
         assert!((10_000..10_010).contains(&result.steps), "{result:?}");
@@ -394,6 +423,6 @@ mod tests {
         let run = |searches| run_round_robin(searches, u64::MAX, alone.cache_bytes()).verdict;
         assert_eq!(run(vec![writes_and_read(11, 0)]), Verdict::Linearizable);
         assert_eq!(run(vec![writes_and_read(11, 0), writes_and_read(11, 0)]), Verdict::Unknown);
-        assert_eq!(run(vec![writes_and_read(30, -1), writes_and_read(30, -1)]), Verdict::Unknown);
+        assert_eq!(run(vec![writes_and_read(30, 99), writes_and_read(30, 99)]), Verdict::Unknown);
     }
 }

@@ -1,213 +1,199 @@
-//! Data that the checkers derive from the history of a run.
+//! What all checkers derive from the history of a run, and what they answer.
 
-use crate::edn::Value;
-use crate::history::{Event, Function, History, HistoryError, Operation, OperationOutcome, operations};
-use crate::isolation::IsolationPeriods;
-use crate::model::infer_created_ids;
-use crate::tenants::{Action, RecordedCall, recorded_calls};
-use crate::values::{self, ValueCall};
+use super::excuses::{IsolationPeriods, RetiredSmks};
+use crate::history::{Event, Group, History, ListedKey, Process, Record, events};
+use crate::op::{Ending, Op};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The creation of a key.
+/// Complaints that are listed in a finding. Further ones are only counted.
+const COMPLAINTS_MAX: usize = 20;
+/// The end of the complaint of a checker that found no violation, but had nothing to check.
+pub const NOTHING_CHECKED: &str = "nothing was checked";
+
+/// The result of a checker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyCreation {
-    /// Its tag, which the creating client chose.
-    pub tag: String,
-    /// The event of the call.
-    pub called: usize,
-    /// The event of the answer. None if there was none.
-    pub answered: Option<usize>,
+pub struct Finding {
+    pub name: &'static str,
+    /// Describes what was checked.
+    pub checked: String,
+    pub complaints: Vec<String>,
+    pub violations: usize,
+    pub numbers: Vec<(&'static str, usize)>,
 }
 
-/// A key in a member's last list.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ListedKey {
-    /// Its id.
-    pub id: i64,
-    /// Its tag.
-    pub tag: String,
-    /// Its label.
-    pub label: String,
+impl Finding {
+    /// The finding of a checker that has looked at `count` of `what`, which may be none.
+    pub(super) fn new(name: &'static str, count: usize, what: &str, mut complaints: Vec<String>) -> Self {
+        let violations = complaints.len();
+        complaints.truncate(COMPLAINTS_MAX);
+        Self { name, checked: format!("{count} {what}"), complaints, violations, numbers: Vec::new() }
+    }
+
+    /// A finding that also complains if there was nothing to check.
+    pub(super) fn requiring(
+        name: &'static str,
+        count: usize,
+        what: &str,
+        mut complaints: Vec<String>,
+    ) -> Self {
+        complaints.extend((count == 0).then(|| format!("no {what} in the history: {NOTHING_CHECKED}")));
+        Self::new(name, count, what, complaints)
+    }
+
+    pub(super) fn with(self, numbers: &[(&'static str, usize)]) -> Self {
+        Self { numbers: numbers.into(), ..self }
+    }
+
+    pub fn passes(&self) -> bool {
+        self.violations == 0
+    }
 }
 
 /// A preprocessed history.
-#[derive(Debug)]
 pub struct Analysis<'a> {
-    /// The history.
     pub history: &'a History,
-    /// The operations of the clients.
-    pub operations: Vec<Operation>,
-    /// The calls in tenants.
-    pub tenant_calls: Vec<RecordedCall>,
-    /// The calls about values.
-    pub value_calls: Vec<ValueCall>,
-    /// The periods with weaker guarantees for reads.
+    pub group: Group,
+    /// The calls of each kind of process.
+    pub operations: Vec<Record>,
+    pub tenant_calls: Vec<Record>,
+    pub value_calls: Vec<Record>,
     pub isolation: IsolationPeriods,
-    /// Keys by id: those whose creation was acknowledged, and those that were seen and belong to a creation
-    /// without an answer.
-    pub created: BTreeMap<i64, KeyCreation>,
-    /// All deletions that may have been executed, by id.
-    pub deletions: BTreeMap<i64, Vec<Operation>>,
-    /// The last list of each member, in the order in which they were requested.
-    pub listed: Vec<(i64, BTreeSet<ListedKey>)>,
+    pub retired_smks: RetiredSmks<'a>,
+    /// The keys that were seen and belong to a creation without an answer, by the event of its call.
+    inferred: BTreeMap<usize, u64>,
+    /// The answer to the creation of each key. `usize::MAX` for an inferred one.
+    pub created: BTreeMap<u64, usize>,
+    /// The first call that may have deleted each key, and the first answer to one, or `usize::MAX`.
+    pub deletions: BTreeMap<u64, (usize, usize)>,
+    /// The last list of each member.
+    pub listed: Vec<(usize, &'a BTreeSet<ListedKey>)>,
 }
 
 impl<'a> Analysis<'a> {
-    /// Processes a history.
-    ///
-    /// # Errors
-    /// It is inconsistent.
-    pub fn of(history: &'a History) -> Result<Self, HistoryError> {
-        let operations = operations(history)?;
-        let mut analysis = Self {
+    pub fn of(history: &'a History) -> Result<Self, String> {
+        let (operations, others): (Vec<_>, Vec<_>) =
+            history.records()?.into_iter().partition(|record| matches!(record.process, Process::Client(_)));
+        let (tenant_calls, value_calls) =
+            others.into_iter().partition(|record| matches!(record.process, Process::Tenants(_)));
+        let lists = events!(history, Event::KeyList { member, keys } => (*member, keys));
+        let mut run = Self {
             history,
-            tenant_calls: recorded_calls(history)?,
-            value_calls: values::recorded_calls(history)?,
+            group: history.group().cloned().unwrap_or_default(),
             isolation: IsolationPeriods::of(history),
-            created: key_creations(&operations),
+            retired_smks: RetiredSmks::of(history, &operations),
+            inferred: by_name(&operations).values().flat_map(|calls| infer_created_keys(calls)).collect(),
+            created: BTreeMap::new(),
             deletions: BTreeMap::new(),
-            listed: Vec::new(),
+            listed: lists.map(|(_, list)| list).collect(),
             operations,
+            tenant_calls,
+            value_calls,
         };
-        for operation in analysis.of_function(&Function::Delete).filter(|one| one.may_have_happened()) {
-            let Some(id) = operation.arguments.int() else { continue };
-            analysis.deletions.entry(id).or_default().push(operation.clone());
+        for record in run.operations.iter().filter(|record| record.ending.may_have_happened()) {
+            if let (Op::Create, Some(key)) = (record.op, run.key_created_by(record)) {
+                run.created.entry(key).or_insert(record.answered);
+            } else if let (Op::Delete, Some(key)) = (record.op, record.key) {
+                let (_, answered) = run.deletions.entry(key).or_insert((record.called, usize::MAX));
+                *answered = record.answered.min(*answered);
+            }
         }
-        for (at, event) in history.nemesis_events(&Function::KeyList) {
-            let list = parse_key_list(event).ok_or_else(|| {
-                HistoryError::at(history.line(at), format!("this is not a list of keys: {}", event.value))
-            })?;
-            analysis.listed.push(list);
+        Ok(run)
+    }
+
+    pub fn key_created_by(&self, creation: &Record) -> Option<u64> {
+        match creation.ending.keys() {
+            [key] => Some(*key),
+            _ => self.inferred.get(&creation.called).copied(),
         }
-        Ok(analysis)
     }
 
-    /// True if this type of run can inspect tokens.
-    pub fn can_inspect_tokens(&self) -> bool {
-        self.nemesis_values(&Function::Group)
-            .iter()
-            .any(|(_, group)| group.get("tokens") == Some(&Value::Bool(true)))
+    /// The clients' calls of one kind.
+    pub fn all(&self, op: Op) -> impl Iterator<Item = &Record> {
+        self.operations.iter().filter(move |record| record.op == op)
     }
 
-    /// Operations of one function.
-    pub fn of_function(&self, function: &Function) -> std::vec::IntoIter<Operation> {
-        let all = self.operations.iter().filter(|operation| operation.function == *function);
-        all.cloned().collect::<Vec<_>>().into_iter()
+    pub fn succeeded(&self, op: Op) -> impl Iterator<Item = &Record> {
+        self.all(op).filter(|record| record.ending.is_ok())
     }
 
-    /// The event of the first call that may have deleted this key.
-    pub fn first_delete_call(&self, id: i64) -> Option<usize> {
-        self.deletions.get(&id)?.iter().map(|operation| operation.called).min()
+    /// Without those that an isolated member may have answered.
+    pub fn current(&self, op: Op) -> impl Iterator<Item = &Record> {
+        self.succeeded(op).filter(|record| !self.isolation.skips_check(record))
     }
 
-    /// The event of the first answer to a deletion of this key.
-    pub fn first_delete_answer(&self, id: i64) -> Option<usize> {
-        let all =
-            self.deletions.get(&id)?.iter().filter(|operation| operation.outcome == OperationOutcome::Ok);
-        all.filter_map(|operation| operation.returned).min()
+    /// The acknowledged creations of one kind, each after its key.
+    pub fn creations(&self, op: Op) -> impl Iterator<Item = (u64, &Record)> {
+        self.succeeded(op).filter_map(|record| Some((self.key_created_by(record)?, record)))
     }
 
-    /// The requirements of the run.
-    pub fn requirements(&self) -> Option<&'a Value> {
-        self.nemesis_values(&Function::Group).first().and_then(|(_, group)| group.get("demands"))
+    /// The event of the first call that may have deleted a key, or `usize::MAX`.
+    pub fn first_delete_call(&self, key: u64) -> usize {
+        self.deletions.get(&key).map_or(usize::MAX, |(called, _)| *called)
     }
 
-    /// True if every kind of call in the workload must have been answered at least once.
-    pub fn requires_every_call(&self) -> bool {
-        self.requirements()
-            .is_some_and(|requirements| requirements.get("each-call") == Some(&Value::Bool(true)))
-    }
-
-    /// True unless the run's workload does not contain this function.
-    pub fn uses_function(&self, function: &Function) -> bool {
-        let functions =
-            self.requirements().and_then(|requirements| requirements.get("functions")).and_then(Value::list);
-        functions.is_none_or(|all| all.contains(&Value::keyword(function.name())))
-    }
-
-    /// True if the run's workload has tenants.
-    pub fn has_tenants(&self) -> bool {
-        self.requirements().and_then(|requirements| requirements.get("tenants")) == Some(&Value::Bool(true))
-    }
-
-    /// True if the run's workload has values.
-    pub fn has_values(&self) -> bool {
-        self.requirements().and_then(|requirements| requirements.get("values")) == Some(&Value::Bool(true))
+    /// The event of the first answer to its deletion.
+    pub fn first_delete_answer(&self, key: u64) -> Option<usize> {
+        self.deletions.get(&key).map(|(_, answered)| *answered).filter(|at| *at != usize::MAX)
     }
 
     /// The keys of tenants, each with its acknowledged creation or restore.
-    pub fn tenant_keys(&self) -> impl Iterator<Item = (i64, &RecordedCall)> {
-        let creations =
-            self.tenant_calls.iter().filter(|call| matches!(call.action, Action::Create | Action::Restore));
+    pub fn tenant_keys(&self) -> impl Iterator<Item = (u64, &Record)> {
+        let creations = self.tenant_calls.iter().filter(|call| matches!(call.op, Op::Create | Op::Restore));
         creations.filter_map(|call| Some((*call.ending.keys().first()?, call)))
     }
 
     /// The successful observations of a member's tenants at the end.
-    pub fn final_tenant_calls(&self, member: i64, action: Action) -> impl Iterator<Item = &RecordedCall> {
+    pub fn final_tenant_calls(&self, member: usize, op: Op) -> impl Iterator<Item = &Record> {
         let observations = self.tenant_calls.iter().filter(|call| call.is_final && call.ending.is_ok());
-        observations.filter(move |call| call.member as i64 == member && call.action == action)
-    }
-
-    /// The earliest event whose state may have decided a call. Any member may pass a read to an isolated one.
-    pub fn oldest_state_for(&self, call: &RecordedCall) -> usize {
-        let may_be_stale =
-            !call.action.changes() && self.isolation.may_serve_isolated(None, call.called, call.answered);
-        if may_be_stale { 0 } else { call.called }
-    }
-
-    /// A successful call, for messages.
-    pub fn describe_success(&self, call: &RecordedCall) -> String {
-        let position = self.describe_position(call.answered);
-        format!(
-            "{:?} in tenant {} succeeded at member {} ({position})",
-            call.action, call.tenant, call.member
-        )
+        observations.filter(move |call| call.member == Some(member) && call.op == op)
     }
 
     /// The position of an event, for messages.
-    pub fn describe_position(&self, event: usize) -> String {
+    pub fn at(&self, event: usize) -> String {
         format!("event {event}, {:.3} s", self.history.time(event) as f64 / 1e9)
     }
 
-    /// The values that the nemesis recorded with this function.
-    pub fn nemesis_values(&self, function: &Function) -> Vec<(usize, &'a Value)> {
-        self.history.nemesis_events(function).map(|(at, event)| (at, &event.value)).collect()
+    /// A finding about rare calls. Of short seeds, only all together must have some.
+    pub fn rare(&self, name: &'static str, count: usize, what: &str, complaints: Vec<String>) -> Finding {
+        let finding = if self.group.demands.everything { Finding::requiring } else { Finding::new };
+        finding(name, count, what, complaints)
     }
 }
 
-fn parse_key_list(event: &Event) -> Option<(i64, BTreeSet<ListedKey>)> {
-    let member = event.value.int_at("member")?;
-    let rows = event.value.get("objects")?.list()?.iter().map(|row| match row.list() {
-        Some([Value::Int(id), Value::Text(tag), Value::Text(label)]) => {
-            Some(ListedKey { id: *id, tag: tag.clone(), label: label.clone() })
-        }
-        _ => None,
-    });
-    Some((member, rows.collect::<Option<_>>()?))
+pub fn by_name<'r>(records: impl IntoIterator<Item = &'r Record>) -> BTreeMap<&'r str, Vec<&'r Record>> {
+    let mut names = BTreeMap::<_, Vec<_>>::new();
+    records.into_iter().for_each(|record| names.entry(record.call.name.as_str()).or_default().push(record));
+    names
 }
 
-fn key_creations(operations: &[Operation]) -> BTreeMap<i64, KeyCreation> {
-    let mut by_label: BTreeMap<&Option<String>, Vec<Operation>> = BTreeMap::new();
-    for operation in operations {
-        by_label.entry(&operation.key).or_default().push(operation.clone());
-    }
-    let inferred_ids: BTreeMap<String, i64> =
-        by_label.values().flat_map(|operations| infer_created_ids(operations)).collect();
-    let mut creations = BTreeMap::new();
-    for operation in operations.iter().filter(|operation| operation.function == Function::Create) {
-        let Some(tag) = operation.arguments.text() else { continue };
-        let (id, answered) = match operation.outcome {
-            OperationOutcome::Ok => (operation.output.int(), operation.returned),
-            OperationOutcome::Unknown => (inferred_ids.get(tag).copied(), None),
-            OperationOutcome::Failed => continue,
+/// The keys of one label whose creation had no answer. They are taken from reads of the attribute if possible. Other keys
+/// that were seen and have no creation are assigned to the earliest creation that started before. These creations differ only
+/// in their time, so the earlier one is always at least as suitable.
+fn infer_created_keys(records: &[&Record]) -> BTreeMap<usize, u64> {
+    let creations = || records.iter().filter(|record| record.op == Op::Create);
+    let unanswered = Vec::from_iter(creations().filter(|record| record.ending.is_unknown()));
+    let (mut inferred, mut first_seen) = (BTreeMap::new(), BTreeMap::<u64, usize>::new());
+    for record in records.iter().filter(|record| record.ending.is_ok()) {
+        let seen = match record.op {
+            Op::Find => record.ending.keys(),
+            Op::Use | Op::Read | Op::Delete => record.key.as_slice(),
+            _ => &[],
         };
-        if let Some(id) = id {
-            creations.entry(id).or_insert(KeyCreation {
-                tag: tag.into(),
-                called: operation.called,
-                answered,
-            });
+        for key in seen {
+            first_seen.entry(*key).and_modify(|at| *at = record.answered.min(*at)).or_insert(record.answered);
+        }
+        if let (Ending::Id { tag, .. }, Some(key)) = (&record.ending, record.key)
+            && let Some(creation) = unanswered.iter().find(|creation| creation.tag == *tag)
+        {
+            inferred.entry(creation.called).or_insert(key);
         }
     }
-    creations
+    for key in creations().flat_map(|record| record.ending.keys()).chain(inferred.values()) {
+        first_seen.remove(key);
+    }
+    for (when, key) in BTreeSet::from_iter(first_seen.into_iter().map(|(key, when)| (when, key))) {
+        let creation = unanswered.iter().find(|one| one.called < when && !inferred.contains_key(&one.called));
+        inferred.extend(creation.map(|creation| (creation.called, key)));
+    }
+    inferred
 }

@@ -1,218 +1,256 @@
-//! A run must have tested enough to prove something: it must have committed changes under each of its faults,
-//! elected primaries, taken a snapshot, and received answers to enough of its operations.
+//! A run must have tested enough to prove something: it must have committed changes under each of its faults, elected
+//! primaries, taken a snapshot, and received answers to enough of its operations and to each kind of call. A short seed cannot
+//! do all that, so it is asked of many seeds together.
 
-use super::{Analysis, Finding};
-use crate::edn::Value;
-use crate::history::{Function, Operation, OperationOutcome};
-use crate::tenants::{RecordedCall, required_calls};
-use crate::values::{self, Ending, ValueCall};
-use std::collections::BTreeSet;
+use super::analysis::{Analysis, Finding};
+use super::values::shown_rows;
+use crate::history::{Event, Process, Record, events};
+use crate::nemesis::Fault;
+use crate::op::{Condition, Ending, Op, Workload};
+use crate::workload::is_imported;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn check(analysis: &Analysis<'_>) -> Finding {
-    let groups = analysis.nemesis_values(&Function::Group);
-    let Some((_, group)) = groups.first() else {
-        return Finding::requiring_events("coverage", 0, "description of the group", Vec::new());
-    };
-    let mut complaints = Vec::new();
-    let Some(requirements) = group.get("demands") else {
-        return Finding::requiring_events("coverage", 0, "demands", Vec::new());
-    };
-    let required = |key: &str| requirements.int_at(key).unwrap_or(i64::MAX);
-    let all = analysis.operations.len() as i64;
-    let answers = analysis
-        .operations
-        .iter()
-        .filter(|operation| operation.outcome == OperationOutcome::Ok || operation.absent());
-    let answered = answers.count() as i64;
-    if answered < required("answered") {
-        complaints.push(format!("{answered} operations were answered, not {}", required("answered")));
-    }
-    let percent = (answered * 100).checked_div(all).unwrap_or(0);
-    if percent < required("ok-percent") {
-        complaints.push(format!("{percent} % of operations were answered, not {}", required("ok-percent")));
-    }
-    let is_primary = |value: &&Value| value.get("leads") == Some(&Value::Bool(true));
-    let statuses = analysis.nemesis_values(&Function::MemberStatus);
-    let primaries: BTreeSet<(Option<i64>, Option<i64>)> = statuses
-        .iter()
-        .map(|(_, value)| *value)
-        .filter(is_primary)
-        .map(|value| (value.int_at("term"), value.int_at("member")))
-        .collect();
-    if (primaries.len() as i64) < required("primaries") {
-        complaints.push(format!("{} primaries were elected, not {}", primaries.len(), required("primaries")));
-    }
-    // Only snapshots taken since the run began are counted.
-    let snapshots = statuses.iter().filter_map(|(_, value)| value.int_at("snapshots")).max().unwrap_or(0);
-    if requirements.get("snapshot") == Some(&Value::Bool(true)) && snapshots == 0 {
-        complaints.push("no snapshot was taken".into());
-    }
-    let functions =
-        requirements.get("functions").filter(|_| analysis.requires_every_call()).and_then(Value::list);
-    for function in functions.unwrap_or_default() {
-        let Some(name) = function.text() else { continue };
-        let is_answered = |operation: &&Operation| {
-            operation.outcome == OperationOutcome::Ok && operation.function.name() == name
+const IMPORT: &str = "create-by-value";
+const TENANT_CALLS: &str =
+    "Login,Create,Find,Use,Delete,Grant(None),Move,Restore,call with no-grant,call with no-key";
+/// Even a real run may lack these.
+const RARE_TENANT_CALLS: &str =
+    "Read,Purge,Protect(false),call with no-officer,call with no-login,call with protection";
+const VALUE_CALLS: &str = "put,conditional put,put with a failed condition,delete,conditional delete,\
+                           delete with a failed condition,get,local get,listing,local listing,watch";
+/// Even a short seed must have these, because its workers try them after the faults.
+const LAST_VALUE_CALLS: &str = "put,listing";
+
+/// What a run has done. The numbers of many seeds are added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts {
+    pub operations: usize,
+    pub answered: usize,
+    pub primaries: usize,
+    /// Runs that have taken a snapshot.
+    pub snapshots: usize,
+    /// Processes that exited by themselves.
+    pub ended: usize,
+    /// Simulated time, milliseconds.
+    pub lived_ms: usize,
+    /// Changes of keys that were requested and acknowledged during each fault that left a quorum.
+    pub commits: BTreeMap<String, usize>,
+    /// The same for values.
+    pub value_writes: BTreeMap<String, usize>,
+    /// Answered calls, and steps of ceremonies.
+    pub calls: BTreeMap<String, usize>,
+}
+
+impl Counts {
+    pub(super) fn of(run: &Analysis<'_>) -> Self {
+        let statuses = || events!(run.history, Event::Status(status) => status).map(|(_, status)| status);
+        let primaries = statuses().filter(|status| status.leads()).map(|status| (status.term, status.member));
+        let mut counts = Self {
+            operations: run.operations.len(),
+            answered: run
+                .operations
+                .iter()
+                .filter(|one| one.ending.is_ok() || one.ending == Ending::Absent)
+                .count(),
+            primaries: BTreeSet::from_iter(primaries).len(),
+            snapshots: statuses().any(|status| status.has_snapshot).into(),
+            ended: events!(run.history, Event::Exit { .. } => ()).count(),
+            ..Self::default()
         };
-        if analysis.operations.iter().find(is_answered).is_none() {
-            complaints.push(format!("no '{name}' was answered"));
+        let calls =
+            run.operations.iter().chain(&run.tenant_calls).chain(&run.value_calls).filter_map(coverage_name);
+        let imports =
+            run.succeeded(Op::Create).filter(|one| is_imported(&one.tag)).map(|_| IMPORT.to_string());
+        let steps = events!(run.history, Event::Ceremony(step) => format!("ceremony {}", step.name));
+        for name in calls.chain(imports).chain(steps.map(|(_, name)| name)) {
+            *counts.calls.entry(name).or_default() += 1;
+        }
+        let mut spans = BTreeMap::<Fault, Vec<_>>::new();
+        for (begin, fault) in events!(run.history, Event::FaultBegin(one) if one.quorum => one.fault) {
+            spans.entry(fault).or_default().push((begin, run.history.end_of_fault(begin, fault)));
+        }
+        for (fault, spans) in spans {
+            let is_within =
+                |one: &&Record| spans.iter().any(|(begin, end)| one.called > *begin && one.answered < *end);
+            let commits = run.operations.iter().filter(|one| one.op.changes() && one.ending.is_ok());
+            counts.commits.insert(fault.name().into(), commits.filter(is_within).count());
+            let writes = run.value_calls.iter().filter(|one| matches!(one.ending, Ending::Written(_)));
+            counts.value_writes.insert(fault.name().into(), writes.filter(is_within).count());
+        }
+        counts
+    }
+
+    pub fn add(&mut self, other: &Self) {
+        self.operations += other.operations;
+        self.answered += other.answered;
+        self.primaries += other.primaries;
+        self.snapshots += other.snapshots;
+        self.ended += other.ended;
+        self.lived_ms += other.lived_ms;
+        let sums = [&mut self.commits, &mut self.value_writes, &mut self.calls];
+        for (sum, counts) in sums.into_iter().zip([&other.commits, &other.value_writes, &other.calls]) {
+            counts.iter().for_each(|(name, count)| *sum.entry(name.clone()).or_default() += count);
         }
     }
-    complaints.extend(missing_tenant_calls(analysis));
-    if analysis.has_values() {
-        complaints.extend(missing_value_calls(analysis));
+
+    /// The complaints about those of these calls that were never answered. `names` has commas between them.
+    fn missing_calls(&self, prefix: &str, names: &str) -> Vec<String> {
+        let missing = names
+            .split(',')
+            .map(|name| format!("{prefix}{name}"))
+            .filter(|name| !self.calls.contains_key(name));
+        missing.map(|name| format!("no '{name}' was answered")).collect()
     }
-    let mut commits = 0;
-    for fault in group.get("faults").and_then(Value::list).unwrap_or_default().iter().filter_map(Value::text)
-    {
-        let count = commits_under(analysis, fault);
-        commits += count.unwrap_or(0);
-        match count {
-            None => complaints.push(format!("no fault '{fault}' left a quorum")),
-            Some(0) => complaints.push(format!("nothing was changed during '{fault}'")),
-            Some(_) => {}
+
+    /// The complaints of a run that demands everything.
+    fn missing(&self, workload: Workload, faults: &[Fault]) -> Vec<String> {
+        let mut missing =
+            Vec::from_iter(workload.key_ops().iter().flat_map(|op| self.missing_calls("", &op.name())));
+        missing.extend(
+            self.missing_calls("tenant ", TENANT_CALLS).into_iter().filter(|_| workload.has_tenants()),
+        );
+        missing
+            .extend(self.missing_calls("value ", VALUE_CALLS).into_iter().filter(|_| workload.has_values()));
+        for fault in faults.iter().map(|fault| fault.name()) {
+            match self.commits.get(fault) {
+                None => missing.push(format!("no fault '{fault}' left a quorum")),
+                Some(0) => missing.push(format!("nothing was changed during '{fault}'")),
+                Some(_) => {}
+            }
+            if workload.has_values() && self.value_writes.get(fault) == Some(&0) {
+                missing.push(format!("no value was written during '{fault}'"));
+            }
         }
-        if analysis.has_values() && count.is_some() && values_written_under(analysis, fault) == 0 {
-            complaints.push(format!("no value was written during '{fault}'"));
-        }
+        missing
     }
-    let checked = format!("{answered} of {all} operations answered, {} primaries", primaries.len());
-    let mut finding = Finding::new("coverage", checked, complaints);
-    finding.numbers = vec![
+}
+
+/// What a call counts as. None if it has shown nothing.
+fn coverage_name(record: &Record) -> Option<String> {
+    let verb = |content: Option<u64>| if content.is_some() { "put" } else { "delete" };
+    let locality = |local: bool| if local { "local " } else { "" };
+    Some(match (record.process, record.op, &record.ending) {
+        _ if record.is_final => return None,
+        (Process::Tenants(_), _, Ending::Failed(why)) => format!("tenant call with {why}"),
+        (_, Op::WriteValue(content, _), Ending::ConditionFailed(_)) => {
+            format!("value {} with a failed condition", verb(content))
+        }
+        (.., ending) if !ending.is_ok() => return None,
+        (Process::Client(_), op, _) => op.name(),
+        (Process::Tenants(_), op, _) => format!("tenant {}", op.name()),
+        _ if shown_rows(record).is_empty() => return None,
+        (_, Op::WriteValue(content, Condition::Always), _) => format!("value {}", verb(content)),
+        (_, Op::WriteValue(content, _), _) => format!("value conditional {}", verb(content)),
+        (_, Op::GetValue { local }, _) => format!("value {}get", locality(local)),
+        (_, Op::ListValues { local }, _) => format!("value {}listing", locality(local)),
+        _ => "value watch".into(),
+    })
+}
+
+pub(super) fn check(run: &Analysis<'_>, counts: &Counts) -> Finding {
+    if run.history.group().is_none() {
+        return Finding::requiring("coverage", 0, "description of the group", Vec::new());
+    }
+    let (workload, demands) = (run.group.config.workload, &run.group.demands);
+    let Counts { operations, answered, primaries, snapshots, .. } = *counts;
+    let percent = (answered * 100).checked_div(operations).unwrap_or(0);
+    let mut complaints = Vec::new();
+    for (count, what, required) in [
+        (answered, "operations were answered", demands.answered),
+        (percent, "% of operations were answered", demands.answered_percent),
+        (primaries, "primaries were elected", demands.primaries),
+    ] {
+        complaints.extend((count < required).then(|| format!("{count} {what}, not {required}")));
+    }
+    complaints.extend((demands.snapshot && snapshots == 0).then(|| "no snapshot was taken".to_string()));
+    if demands.everything {
+        complaints.extend(counts.missing(workload, &run.group.faults));
+    } else if workload.has_values() {
+        complaints.extend(counts.missing_calls("value ", LAST_VALUE_CALLS));
+    }
+    let what = format!("of {operations} operations answered, {primaries} primaries");
+    Finding::new("coverage", answered, &what, complaints).with(&[
         ("answered", answered),
         ("answered-percent", percent),
-        ("primaries", primaries.len() as i64),
+        ("primaries", primaries),
         ("snapshots", snapshots),
-        ("commits-under-faults", commits),
-    ];
-    finding
+        ("commits-under-faults", counts.commits.values().sum()),
+    ])
 }
 
-fn missing_tenant_calls(analysis: &Analysis<'_>) -> Vec<String> {
-    if !analysis.has_tenants() || !analysis.requires_every_call() {
-        return Vec::new();
+/// What this number of seeds should have done together, but did not.
+pub fn missing_in_all_seeds(
+    counts: &Counts,
+    seeds: usize,
+    workload: Workload,
+    faults: &[Fault],
+) -> Vec<String> {
+    let mut missing = [counts.missing(workload, faults), counts.missing_calls("", IMPORT)].concat();
+    missing.extend(
+        counts.missing_calls("tenant ", RARE_TENANT_CALLS).into_iter().filter(|_| workload.has_tenants()),
+    );
+    if faults.iter().any(|fault| fault.forces_election()) && counts.primaries <= seeds {
+        missing.push(format!(
+            "{} primaries in {seeds} seeds: no primary was elected at the end",
+            counts.primaries
+        ));
     }
-    let answered: BTreeSet<String> =
-        analysis.tenant_calls.iter().filter_map(RecordedCall::coverage_name).collect();
-    required_calls(false)
-        .filter(|name| !answered.contains(name))
-        .map(|name| format!("no '{name}' was answered"))
-        .collect()
-}
-
-/// Every run has to store and list a value, because its workers try that after the faults.
-fn missing_value_calls(analysis: &Analysis<'_>) -> Vec<String> {
-    let answered: BTreeSet<String> =
-        analysis.value_calls.iter().filter_map(ValueCall::coverage_name).collect();
-    let required = if analysis.requires_every_call() {
-        &values::REQUIRED_CALLS[..]
-    } else {
-        &["value put", "value listing"]
-    };
-    let missing = required.iter().filter(|name| !answered.contains(**name));
-    missing.map(|name| format!("no '{name}' was answered")).collect()
-}
-
-/// The first and the last event of each fault with this name that left a quorum.
-fn spans_with_quorum(analysis: &Analysis<'_>, fault: &str) -> Vec<(usize, usize)> {
-    let is_this_fault = |value: &Value| value.get("fault") == Some(&Value::keyword(fault));
-    let has_quorum = |value: &Value| value.get("quorum") == Some(&Value::Bool(true));
-    let ends = analysis.nemesis_values(&Function::FaultEnd);
-    analysis
-        .nemesis_values(&Function::FaultBegin)
-        .into_iter()
-        .filter(|(_, value)| is_this_fault(value) && has_quorum(value))
-        .map(|(begin, _)| {
-            let end = ends.iter().find(|(at, value)| *at > begin && is_this_fault(value));
-            (begin, end.map_or(usize::MAX, |(at, _)| *at))
-        })
-        .collect()
-}
-
-/// The number of changes that were requested and acknowledged during a fault with this name that left a
-/// quorum. None if there was no such fault.
-pub(crate) fn commits_under(analysis: &Analysis<'_>, fault: &str) -> Option<i64> {
-    let spans = spans_with_quorum(analysis, fault);
-    let changes = analysis.operations.iter().filter(|operation| {
-        let is_change = operation.function.changes();
-        let returned = operation.returned.unwrap_or(usize::MAX);
-        let within = |(begin, end): &(usize, usize)| operation.called > *begin && returned < *end;
-        is_change && operation.outcome == OperationOutcome::Ok && spans.iter().any(within)
-    });
-    (!spans.is_empty()).then(|| changes.count() as i64)
-}
-
-/// The same for puts and deletes of values.
-pub(crate) fn values_written_under(analysis: &Analysis<'_>, fault: &str) -> usize {
-    let spans = spans_with_quorum(analysis, fault);
-    let writes = analysis.value_calls.iter().filter(|call| matches!(call.ending, Ending::Written(_)));
-    writes
-        .filter(|call| spans.iter().any(|(begin, end)| call.called > *begin && call.answered < *end))
-        .count()
+    if faults.contains(&Fault::Snapshot) && counts.snapshots == 0 {
+        missing.push("no snapshot was taken".into());
+    }
+    missing
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::history_builder::{HistoryBuilder, assert_complaint, correct_run};
-    use super::check;
-    use crate::edn::Value;
-    use crate::history::{EventKind, Function};
+    use super::super::history_builder::*;
+    use super::*;
+    use crate::history::ActiveFault;
 
-    #[test]
-    fn run_with_too_few_operations_fails() {
-        let mut history = HistoryBuilder::new("serve");
-        for _ in 0..9 {
-            let process = history.call(Function::Find, Value::Nil);
-            history.end(process, EventKind::Fail, Function::Find, Value::Nil);
-        }
-        history.create(1);
-        history.fault("kill", true, &[]);
-        history.find(&[1]);
-        history.heal("kill", true);
-        let finding = history.check_with(check);
-        for text in [
-            "2 operations were answered, not 4",
-            "18 % of operations",
-            "0 primaries",
-            "no snapshot",
-            "nothing was changed during 'kill'",
-        ] {
-            assert_complaint(&finding, text);
-        }
-        assert!(correct_run().check_with(check).passes());
+    fn demanding(workload: Workload) -> HistoryBuilder {
+        run_with(|group| (group.config.workload, group.demands.everything) = (workload, true))
+    }
+
+    fn finding(history: HistoryBuilder) -> Finding {
+        history.check(|run| check(run, &Counts::of(run)))
     }
 
     #[test]
-    fn missing_client_operation_is_reported() {
-        let functions = Value::List(vec![Value::keyword("create"), Value::keyword("cas")]);
-        let mut history = HistoryBuilder::with_requirements(
-            "serve",
-            &[("functions", functions), ("each-call", Value::Bool(true)), ("tenants", Value::Bool(true))],
-        );
-        history.create(1);
-        let finding = history.check_with(check);
-        assert_complaint(&finding, "no 'cas' was answered");
-        assert_complaint(&finding, "no 'tenant Restore' was answered");
-        assert!(!finding.complaints.iter().any(|one| one.contains("'create'")), "{finding:?}");
+    fn run_with_too_few_operations_fails() {
+        let history = demanding(Workload::Lives).repeat(9, |it| it.call(on(Op::Use, 1), failed())).create(1);
+        finding(history.fault(Fault::Kill).find(&[1]).heal(Fault::Kill))
+            .assert_says("2 operations were answered, not 4")
+            .assert_says("18 % of operations")
+            .assert_says("0 primaries")
+            .assert_says("no snapshot")
+            .assert_says("nothing was changed during 'kill'");
+        assert_eq!(correct_run().check(Counts::of).missing(Workload::Lives, &[Fault::Kill]), [""; 0]);
+    }
+
+    #[test]
+    fn missing_kinds_of_calls_are_reported() {
+        let finding = finding(demanding(Workload::Mix).fault(Fault::Kill).create(1).heal(Fault::Kill));
+        finding
+            .assert_says("no 'CompareAndSet' was answered")
+            .assert_says("no 'tenant Restore' was answered");
+        assert!(!finding.complaints.iter().any(|one| one.contains("'Create'")), "{finding:?}");
     }
 
     #[test]
     fn run_without_calls_about_values_fails() {
-        let mut history = HistoryBuilder::with_requirements("serve", &[("values", Value::Bool(true))]);
-        history.fault("kill", true, &[]);
-        history.create(1);
-        history.heal("kill", true);
-        let finding = history.check_with(check);
-        assert_complaint(&finding, "no 'value put' was answered");
-        assert_complaint(&finding, "no value was written during 'kill'");
+        let history = demanding(Workload::Values).fault(Fault::Kill).create(1).heal(Fault::Kill);
+        finding(history)
+            .assert_says("no 'value put' was answered")
+            .assert_says("no value was written during 'kill'");
+        finding(run_with(|group| group.config.workload = Workload::Values))
+            .assert_says("no 'value put' was answered");
     }
 
     #[test]
     fn missing_fault_is_reported() {
-        let mut history = HistoryBuilder::new("serve");
-        history.fault("kill", false, &[0, 1]);
-        history.create(1);
-        history.heal("kill", true);
-        assert_complaint(&history.check_with(check), "no fault 'kill' left a quorum");
+        let fault = Event::FaultBegin(ActiveFault { quorum: false, ..active(Fault::Kill) });
+        finding(demanding(Workload::Lives).event(fault).create(1).heal(Fault::Kill))
+            .assert_says("no fault 'kill' left a quorum");
     }
 }

@@ -1,137 +1,176 @@
-//! Linearizability for each key. The result `unknown` does not pass.
+//! The calls of clients about each label and each register fit into one order. The verdict `unknown` does not pass.
 
-use super::Finding;
-use crate::history::{History, HistoryError};
-use crate::linearizability::{LinearizabilityResult, check_linearizability, describe_event};
-use crate::wgl::Verdict;
+use super::analysis::{Analysis, Finding, by_name};
+use crate::history::{History, Record};
+use crate::limits;
+use crate::model::{Fact, Keyraft};
+use crate::op::Op;
+use crate::texts::{Kv, KvOp};
+use crate::wgl::{Resumable, Search, SearchResult, Timed, Verdict, run_round_robin};
 
-/// The result, and the corresponding finding.
-///
-/// # Errors
-/// The history is inconsistent.
-pub(super) fn check(
-    history: &History,
-    budget: u64,
-) -> Result<(LinearizabilityResult, Finding), HistoryError> {
-    let result = check_linearizability(history, budget)?;
-    let mut complaints = Vec::new();
-    match result.verdict {
-        Verdict::Linearizable => {}
-        Verdict::Unknown => complaints.push(format!("unknown: more than {budget} steps")),
-        Verdict::NotLinearizable => complaints.extend(result.counterexample.as_ref().map(|counterexample| {
-            let key = counterexample.key.as_deref().unwrap_or("the register");
-            let end = history.events.get(counterexample.to).map(describe_event).unwrap_or_default();
-            format!("'{key}': no order explains event {}: {end}", counterexample.to)
-        })),
+#[derive(Clone, Debug)]
+pub struct LinearizabilityResult {
+    /// The worst result of all names.
+    pub verdict: Verdict,
+    pub operations: usize,
+    /// The operations that provide information.
+    pub checked: usize,
+    pub names: usize,
+    pub steps: u64,
+    /// The call whose end is the first event of its name that no order explains. Other names may fail too.
+    pub counterexample: Option<Record>,
+}
+
+impl LinearizabilityResult {
+    pub(super) fn finding(&self, budget: u64) -> Finding {
+        let what = format!("checked {} operations", self.operations);
+        Finding::requiring(
+            "linearizable",
+            self.checked,
+            &what,
+            complaints(self.verdict, self.counterexample.as_ref(), budget),
+        )
+        .with(&[("keys", self.names), ("steps", self.steps as usize)])
     }
-    let what = format!("checked {} operations", result.operations);
-    let mut finding = Finding::requiring_events("linearizable", result.checked, &what, complaints);
-    finding.numbers = vec![
-        ("keys", i64::try_from(result.keys).unwrap_or(i64::MAX)),
-        ("steps", i64::try_from(result.steps).unwrap_or(i64::MAX)),
-    ];
-    Ok((result, finding))
+}
+
+pub(super) fn complaints(verdict: Verdict, counterexample: Option<&Record>, budget: u64) -> Vec<String> {
+    match counterexample {
+        Some(record) => vec![format!("no order explains event {}: {record}", record.answered)],
+        None if verdict == Verdict::Linearizable => Vec::new(),
+        None => vec![format!("unknown: more than {budget} steps")],
+    }
+}
+
+pub(super) fn timed<O>(record: &Record, op: O) -> Timed<O> {
+    Timed { op, called: record.called, returned: Some(record.answered).filter(|at| *at != usize::MAX) }
+}
+
+/// Checks a history, until the search for one of its names fails or all have ended. An error says why it is inconsistent.
+pub fn check_linearizability(history: &History, budget: u64) -> Result<LinearizabilityResult, String> {
+    search(&Analysis::of(history)?, budget)
+}
+
+pub(super) fn search(run: &Analysis<'_>, budget: u64) -> Result<LinearizabilityResult, String> {
+    if run.operations.is_empty() {
+        return Err("the history contains no operations of clients".into());
+    }
+    let is_checked =
+        |record: &&Record| !run.retired_smks.explains(record) && !run.isolation.skips_check(record);
+    let names = by_name(run.operations.iter().filter(is_checked));
+    let (mut searches, mut checked) = (Vec::<Box<dyn Resumable>>::new(), 0);
+    for records in names.values() {
+        if matches!(records[0].op, Op::GetText | Op::PutText | Op::AppendText) {
+            let ops = convert(records, KvOp::of)?;
+            checked += ops.len();
+            searches.push(Box::new(Search::new(Kv::new(ops.iter().map(|timed| &timed.op)), ops)));
+        } else {
+            let facts =
+                convert(records, |record| Fact::of(record, run.group.is_fenced, run.key_created_by(record)))?;
+            checked += facts.len();
+            searches.push(Box::new(Search::new(Keyraft, facts)));
+        }
+    }
+    let SearchResult { verdict, steps, violation } =
+        run_round_robin(searches, budget, limits::CACHE_MAX_BYTES);
+    let counterexample =
+        violation.and_then(|at| run.operations.iter().find(|one| one.called == at.called)).cloned();
+    Ok(LinearizabilityResult {
+        verdict,
+        operations: run.operations.len(),
+        checked,
+        names: names.len(),
+        steps,
+        counterexample,
+    })
+}
+
+fn convert<O>(
+    records: &[&Record],
+    of: impl Fn(&Record) -> Result<Option<O>, String>,
+) -> Result<Vec<Timed<O>>, String> {
+    let mut ops = Vec::new();
+    for record in records {
+        let op = of(record).map_err(|why| format!("line {}: {why}", record.called + 1))?;
+        ops.extend(op.map(|op| timed(record, op)));
+    }
+    Ok(ops)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::history_builder::{HistoryBuilder, assert_complaint, correct_run};
+    use super::super::history_builder::*;
     use super::*;
-    use crate::edn::Value;
-    use crate::history::Function;
+    use crate::history::{Event, Process};
+    use crate::nemesis::Fault;
+    use crate::op::{Call, Ending};
+
+    fn check(history: HistoryBuilder) -> Finding {
+        check_linearizability(&history.build(), 1000).expect("is checked").finding(1000)
+    }
 
     #[test]
     fn search_that_misses_an_acknowledged_key_fails() {
-        let mut history = HistoryBuilder::new("serve");
-        history.create(1);
-        history.find(&[]);
-        let (result, finding) = check(&history.build(), 1000).expect("is checked");
-        assert_eq!(result.verdict, Verdict::NotLinearizable);
-        assert_complaint(&finding, "ok find a []");
+        check(serve().create(1).find(&[])).assert_says("Find 'a' -> Keys([])");
     }
 
     #[test]
     fn unknown_result_does_not_pass() {
-        let mut history = HistoryBuilder::new("serve");
-        let calls: Vec<(u64, i64)> =
-            (0..12).map(|id| (history.call(Function::Create, Value::Text(format!("t{id}"))), id)).collect();
-        for (process, id) in calls {
-            history.end(process, crate::history::EventKind::Ok, Function::Create, Value::Int(id));
-        }
-        history.find(&[99]);
-        let history = history.build();
-        let (result, finding) = check(&history, 100).expect("is checked");
-        assert_eq!(result.verdict, Verdict::Unknown);
-        assert_complaint(&finding, "unknown");
+        let calls = (100..112).map(|key| Event::Call(Process::Client(key), creation(&format!("t{key}"))));
+        let ends = (100..112).map(|key| Event::End(Process::Client(key), Ending::Keys(vec![key])));
+        check(calls.chain(ends).fold(serve(), HistoryBuilder::event).find(&[99])).assert_says("unknown");
     }
 
     #[test]
     fn unacknowledged_key_may_exist_or_not() {
         for found in [&[][..], &[7]] {
-            let mut history = HistoryBuilder::new("serve");
-            history.unanswered(Function::Create, Value::Text("t7".into()));
-            history.find(found);
-            let (_, finding) = check(&history.build(), 1000).expect("is checked");
-            assert!(finding.passes(), "{finding:?}");
+            check(serve().call(creation("t7"), unknown()).find(found)).assert_passes();
         }
-        let (_, finding) = check(&correct_run().build(), 1000).expect("is checked");
-        assert!(finding.passes(), "{finding:?}");
     }
 
     #[test]
     fn fence_mode_forbids_use_of_a_key_that_a_search_missed() {
         for (found, passes) in [(&[1, 2][..], true), (&[2], false)] {
-            let mut history = HistoryBuilder::new("fence");
-            history.create(1);
-            history.create(2);
-            let delete = history.call(Function::Delete, Value::Int(1));
-            history.find(found);
-            history.use_key(1);
-            history.end(delete, crate::history::EventKind::Ok, Function::Delete, Value::Int(1));
-            let (_, finding) = check(&history.build(), 1000).expect("is checked");
-            assert_eq!(finding.passes(), passes, "{found:?}: {finding:?}");
+            let history = fence()
+                .create(1)
+                .create(2)
+                .during(on(Op::Delete, 1), Ending::Done, |it| it.find(found).use_key(1));
+            assert_eq!(check(history).passes(), passes, "{found:?}");
         }
     }
 
     #[test]
-    fn each_key_is_checked_with_its_own_model() {
-        for (read, used, verdict) in [
-            (2, false, Verdict::Linearizable),
-            (1, false, Verdict::NotLinearizable),
-            (2, true, Verdict::NotLinearizable),
-        ] {
-            let mut history = correct_run();
-            history.set_key("register-9");
-            history.ok(Function::Write, Value::Int(1), Value::Int(1));
-            history.ok(Function::Cas, Value::numbers([1, 2]), Value::numbers([1, 2]));
-            let differs = history.call(Function::Cas, Value::numbers([1, 3]));
-            history.end(differs, crate::history::EventKind::Fail, Function::Cas, Value::numbers([1, 3]));
-            history.ok(Function::Read, Value::Nil, Value::Int(read));
-            history.set_key("session-any-0");
-            history.ok(Function::SessionCreate, Value::Text("1.1".into()), Value::Int(7));
-            history.ok(Function::SessionUse, Value::Int(7), Value::Int(7));
-            history.ok(Function::SessionEnd, Value::Int(7), Value::Int(7));
-            if used {
-                history.ok(Function::SessionUse, Value::Int(7), Value::Int(7));
-            }
-            let (result, _) = check(&history.build(), 1000).expect("is checked");
-            assert_eq!(result.verdict, verdict, "{read} {used}");
+    fn registers_and_session_keys_are_ordered_too() {
+        let (register, session) =
+            (|op| Call::new(op, "register-9", Some(9)), |op| Call::new(op, "session-0", Some(7)));
+        for (read, later_uses, passes) in [(2, 0, true), (1, 0, false), (2, 1, false)] {
+            let history = correct_run()
+                .call(register(Op::WriteRegister(1)), Ending::Done)
+                .call(register(Op::CompareAndSet(1, 2)), Ending::Done)
+                .call(register(Op::CompareAndSet(1, 3)), Ending::ConditionFailed(None))
+                .call(register(Op::ReadRegister), Ending::Number(Some(read)))
+                .call(session(Op::SessionCreate), Ending::Keys(vec![7]))
+                .call(session(Op::SessionUse), Ending::Done)
+                .call(session(Op::SessionEnd), Ending::Done)
+                .repeat(later_uses, |it| it.call(session(Op::SessionUse), Ending::Done));
+            let verdict = check_linearizability(&history.build(), 1000).expect("is checked").verdict;
+            assert_eq!(verdict, if passes { Verdict::Linearizable } else { Verdict::NotLinearizable });
         }
     }
 
     #[test]
     fn stale_reads_of_isolated_members_pass_only_in_serve_mode() {
-        for (mode, found, passes) in
-            [("serve", &[1][..], true), ("serve", &[], false), ("fence", &[1], false)]
+        for (history, found, passes) in
+            [(serve(), &[1][..], true), (serve(), &[], false), (fence(), &[1], false)]
         {
-            let mut history = HistoryBuilder::new(mode);
-            history.create(1);
-            history.create(2);
-            history.fault("partition", true, &[1]);
-            history.find(found);
-            history.heal("partition", true);
-            let (_, finding) = check(&history.build(), 1000).expect("is checked");
-            assert_eq!(finding.passes(), passes, "{mode}: {finding:?}");
+            let finding = check(history.create(1).create(2).isolate(1).find(found).heal(Fault::Partition));
+            assert_eq!(finding.passes(), passes, "{finding:?}");
         }
+    }
+
+    #[test]
+    fn answer_of_another_kind_of_call_is_an_error() {
+        let history = serve().call(Call::new(Op::Find, "a", None), Ending::Number(None)).build();
+        assert!(check_linearizability(&history, 1000).is_err_and(|why| why.starts_with("line 2: ")));
     }
 }

@@ -1,166 +1,94 @@
-//! The checkers. Each is a pure function from a history to a finding. A checker without relevant events
-//! reports that, and does not pass.
+//! The checkers. Each is a pure function from a history to a finding. A checker without relevant events reports that, and
+//! does not pass.
 
-mod analysis; // data that the checkers derive from a history
-mod ceremonies; // ceremonies are completed, and leave no key behind
-pub(crate) mod coverage; // a run has tested enough
-mod duplicates; // one creation creates one key
-mod equal_keys; // all members have the same keys at the end
-mod host_configs; // applications follow their host configuration
-mod in_sync; // every in-sync member has a new key
-mod isolated_elections; // isolated members start no elections
-mod leftover_objects; // tokens contain no deleted keys
-mod linear; // linearizability of each key
-mod lost_create; // no created key is lost
-mod one_holder; // one holder per virtual address
-mod one_primary; // one primary per term
-mod phantom; // no key is found that was never created
-mod plaintext_keys; // no plaintext keys on disks or in the traffic
-mod premature_deletes; // tokens delete keys only after a request
-mod recovery; // the group recovers in time
-mod restores; // only a restore brings a deleted key back
-mod sessions; // session keys exist as long as their session
-mod set_full; // searches return all keys
-mod stale_read; // attributes are up to date
-mod tenant_access; // nothing crosses from one tenant to another
-mod undone_delete; // deleted keys stay deleted
-mod unexpected_exits; // processes exit only if their disk or token fails
-mod unique_ids; // no id is used twice
-mod use_after_delete; // deleted keys cannot be used
-mod values; // values, their revisions, listings and watches
-
+mod analysis; // what all checkers derive from a history, and their findings
+mod coverage; // a run has tested enough
+mod excuses; // when a member may answer from an old state, or lose a session key
 #[cfg(test)]
 mod history_builder; // small histories for the tests
+mod keys; // no key is lost, invented, doubled or revived
+mod linear; // linearizability of each label and register
+mod members; // elections, recovery, exits, addresses and host configurations
+mod tenants; // nothing crosses between tenants, and only a restore revives a key
+mod tokens; // what tokens, disks and the traffic hold
+mod uses; // where and when keys can be used and read
+mod values; // values, their revisions, listings and watches
 
-pub use analysis::Analysis;
+pub use analysis::{Finding, NOTHING_CHECKED};
+pub use coverage::{Counts, missing_in_all_seeds};
+pub use linear::{LinearizabilityResult, check_linearizability};
 
-use crate::history::{Function, History, HistoryError};
-use crate::linearizability::LinearizabilityResult;
-use serde_json::{Map, Value as Json, json};
-
-/// Complaints that are listed in a finding. Further ones are only counted.
-pub const COMPLAINTS_MAX: usize = 20;
-
-/// The end of the complaint of a checker that found no violation, but had nothing to check.
-pub const NOTHING_CHECKED: &str = "nothing was checked";
-
-/// The result of a checker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
-    /// The checker's name.
-    pub name: &'static str,
-    /// A description of what was checked.
-    pub checked: String,
-    /// The first [`COMPLAINTS_MAX`] violations.
-    pub complaints: Vec<String>,
-    /// The number of violations.
-    pub violations: usize,
-    /// Further numbers with their names.
-    pub numbers: Vec<(&'static str, i64)>,
-}
-
-impl Finding {
-    /// A finding with these complaints.
-    pub fn new(name: &'static str, checked: String, complaints: Vec<String>) -> Self {
-        let violations = complaints.len();
-        let complaints = complaints.into_iter().take(COMPLAINTS_MAX).collect();
-        Self { name, checked, complaints, violations, numbers: Vec::new() }
-    }
-
-    /// A finding that also complains if there was nothing to check.
-    pub fn requiring_events(
-        name: &'static str,
-        count: usize,
-        what: &str,
-        mut complaints: Vec<String>,
-    ) -> Self {
-        if count == 0 {
-            complaints.push(format!("no {what} in the history: {NOTHING_CHECKED}"));
-        }
-        Self::new(name, format!("{count} {what}"), complaints)
-    }
-
-    /// The same for rare calls: a single run only complains if it requires every kind of call. If there are
-    /// many seeds, this is required of all of them together.
-    pub fn requiring_calls(
-        analysis: &Analysis<'_>,
-        name: &'static str,
-        count: usize,
-        what: &str,
-        complaints: Vec<String>,
-    ) -> Self {
-        match analysis.requires_every_call() {
-            true => Self::requiring_events(name, count, what, complaints),
-            false => Self::new(name, format!("{count} {what}"), complaints),
-        }
-    }
-
-    /// True if there is no complaint.
-    pub fn passes(&self) -> bool {
-        self.violations == 0
-    }
-
-    /// The finding in results.json.
-    pub fn to_json(&self) -> Json {
-        let numbers: Map<String, Json> =
-            self.numbers.iter().map(|(name, number)| ((*name).to_string(), json!(number))).collect();
-        json!({
-            "passes": self.passes(), "looked": self.checked, "wrong": self.violations,
-            "complaints": self.complaints, "numbers": numbers,
-        })
-    }
-}
+use crate::history::History;
+use crate::op::Op;
+use analysis::Analysis;
 
 /// The results of all checkers.
 #[derive(Clone, Debug)]
 pub struct Findings {
-    /// The result for linearizability.
     pub linearizability: LinearizabilityResult,
-    /// One finding per checker.
     pub all: Vec<Finding>,
+    pub counts: Counts,
 }
 
 impl Findings {
-    /// True if all checkers pass.
     pub fn pass(&self) -> bool {
         self.all.iter().all(Finding::passes)
     }
 }
 
-/// Runs all checkers on the history of a run.
-///
-/// # Errors
-/// The history is inconsistent.
-pub fn check_all(history: &History, budget: u64) -> Result<Findings, HistoryError> {
-    let analysis = Analysis::of(history)?;
-    let (linearizability, linear) = linear::check(history, budget)?;
-    let deletes = analysis.uses_function(&Function::Delete);
-    let mut all = vec![linear, lost_create::check(&analysis)];
-    all.extend(deletes.then(|| undone_delete::check(&analysis)));
-    all.extend([phantom::check(&analysis), duplicates::check(&analysis), unique_ids::check(&analysis)]);
-    all.extend(analysis.uses_function(&Function::Find).then(|| set_full::check(&analysis)));
-    all.extend([
-        in_sync::check(&analysis),
-        one_primary::check(&analysis),
-        isolated_elections::check(&analysis),
-    ]);
-    all.extend(deletes.then(|| use_after_delete::check(&analysis)));
-    all.extend(analysis.uses_function(&Function::ReadAttribute).then(|| stale_read::check(&analysis)));
-    all.push(equal_keys::check(&analysis));
-    all.extend(leftover_objects::check(&analysis));
-    all.extend(premature_deletes::check(&analysis));
-    all.extend([recovery::check(&analysis), unexpected_exits::check(&analysis)]);
-    all.extend(sessions::check(&analysis));
-    all.extend(plaintext_keys::check(&analysis));
-    all.extend(ceremonies::check(&analysis));
-    all.extend(one_holder::check(&analysis));
-    all.extend(host_configs::check(&analysis));
-    if analysis.has_tenants() {
-        all.extend([tenant_access::check(&analysis), restores::check(&analysis)]);
+/// Runs all checkers on the history of a run. An error says why it is inconsistent.
+pub fn check_all(history: &History, budget: u64) -> Result<Findings, String> {
+    let run = &Analysis::of(history)?;
+    let (workload, demands) = (run.group.config.workload, &run.group.demands);
+    let [deletes, finds, reads] = [Op::Delete, Op::Find, Op::Read].map(|op| workload.key_ops().contains(&op));
+    let (linearizability, counts) = (linear::search(run, budget)?, Counts::of(run));
+    let findings = [
+        Some(linearizability.finding(budget)),
+        Some(keys::lost_creates(run)),
+        deletes.then(|| keys::undone_deletes(run)),
+        Some(keys::phantoms(run)),
+        Some(keys::duplicates(run)),
+        Some(keys::unique_ids(run)),
+        finds.then(|| keys::set_full(run)),
+        Some(uses::in_sync(run)),
+        Some(members::one_primary(run)),
+        Some(members::isolated_elections(run)),
+        deletes.then(|| uses::after_delete(run)),
+        reads.then(|| uses::stale_attributes(run)),
+        Some(keys::equal_keys(run)),
+        tokens::leftovers(run),
+        tokens::premature_destruction(run),
+        Some(members::recovery(run)),
+        Some(members::exits(run)),
+        uses::sessions(run),
+        demands.in_clear.then(|| tokens::keys_in_clear(run)),
+        tokens::ceremonies(run),
+        demands.addresses.then(|| members::one_holder(run)),
+        demands.host_config.then(|| members::host_configs(run)),
+        workload.has_tenants().then(|| tenants::access(run)),
+        workload.has_tenants().then(|| tenants::restores(run)),
+    ];
+    let of_values = workload.has_values().then(|| values::check(run, budget)).into_iter().flatten();
+    let all =
+        findings.into_iter().flatten().chain(of_values).chain([coverage::check(run, &counts)]).collect();
+    Ok(Findings { linearizability, all, counts })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::history_builder::{correct_run, serve};
+    use super::*;
+
+    #[test]
+    fn correct_history_passes_every_checker() {
+        let findings = check_all(&correct_run().build(), 1000).expect("is checked");
+        assert!(findings.pass(), "{findings:#?}");
     }
-    if analysis.has_values() {
-        all.extend(values::check(&analysis, budget));
+
+    #[test]
+    fn empty_run_fails_the_checkers() {
+        let findings = check_all(&serve().find(&[]).build(), 1000).expect("is checked");
+        let empty = findings.all.iter().filter(|finding| !finding.passes()).count();
+        assert!(empty >= 6 && !findings.pass(), "{findings:#?}");
     }
-    all.push(coverage::check(&analysis));
-    Ok(Findings { linearizability, all })
 }

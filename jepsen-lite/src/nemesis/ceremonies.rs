@@ -1,8 +1,6 @@
 //! The operator of a locked group, who takes a ceremony up to a random step before each fault, and does what the
 //! status asks for after them. It is the same for all types of runs.
 
-use crate::edn::Value;
-use crate::history::{Event, Function};
 use crate::limits;
 use crate::rng::Rng;
 use keyraft_core::domain::{CeremonyPurpose, LockedSmkId};
@@ -11,6 +9,17 @@ use std::time::Duration;
 
 /// The life of a ceremony that is to expire during a fault, and that of the others, seconds.
 const LIFE_SECONDS: [u32; 2] = [3, 3_600];
+
+/// A step of the operator, for the history.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct CeremonyStep {
+    /// `requested`, `cancelled`, the purpose of an applied answer, or `inspected`.
+    pub name: String,
+    /// What an inspection has found.
+    pub ceremony_keys: usize,
+    pub unlocked_keys: u64,
+}
 
 /// What the operator can do. An error says why it did not happen.
 pub trait LockedGroup {
@@ -46,7 +55,7 @@ pub struct CeremonyOperator<A> {
     first_smk: Option<LockedSmkId>,
     /// The steps that are not recorded yet.
     #[new(default)]
-    pub events: Vec<Event>,
+    pub steps: Vec<CeremonyStep>,
 }
 
 impl<A> CeremonyOperator<A> {
@@ -68,7 +77,7 @@ impl<A> CeremonyOperator<A> {
                 Err(why) => return Err(format!("locking the group: {why}")),
             }
         }
-        operator.events.clear();
+        operator.steps.clear();
         Ok(operator)
     }
 
@@ -113,11 +122,8 @@ impl<A> CeremonyOperator<A> {
             (None, None)
                 if is_agreed && statuses.iter().all(|status| status.holds() && status.due.is_empty()) =>
             {
-                let count = group.count_ceremony_keys()?;
-                self.record(
-                    "inspected",
-                    [("ceremony-keys", count as u64), ("unlocked-keys", status.keys.unlocked)],
-                );
+                let (ceremony_keys, unlocked_keys) = (group.count_ceremony_keys()?, status.keys.unlocked);
+                self.steps.push(CeremonyStep { name: "inspected".into(), ceremony_keys, unlocked_keys });
                 return Ok(status.smk);
             }
             _ => {}
@@ -133,7 +139,7 @@ impl<A> CeremonyOperator<A> {
         life_seconds: u32,
     ) -> Result<(), String> {
         self.answer = Some((purpose, group.request(at, purpose, life_seconds)?));
-        self.record("requested", []);
+        self.record("requested");
         Ok(())
     }
 
@@ -145,20 +151,18 @@ impl<A> CeremonyOperator<A> {
     ) -> Result<(), String> {
         let Some((purpose, answer)) = &self.answer else { return Ok(()) };
         group.apply(at, answer, limit)?;
-        self.record(&purpose.to_string(), []);
+        self.record(&purpose.to_string());
         self.answer = None;
         Ok(())
     }
 
     /// The answer is kept, so that it arrives late.
     fn cancel(&mut self, group: &mut impl LockedGroup<Answer = A>, at: usize) -> Result<(), String> {
-        group.cancel(at).map(|()| self.record("cancelled", []))
+        group.cancel(at).map(|()| self.record("cancelled"))
     }
 
-    fn record<const N: usize>(&mut self, step: &str, numbers: [(&str, u64); N]) {
-        let mut rows = vec![(Value::keyword("step"), Value::keyword(step))];
-        rows.extend(numbers.map(|(name, number)| (Value::keyword(name), Value::Int(number.cast_signed()))));
-        self.events.push(Event::nemesis(Function::Ceremony, Value::Map(rows)));
+    fn record(&mut self, name: &str) {
+        self.steps.push(CeremonyStep { name: name.into(), ..CeremonyStep::default() });
     }
 }
 

@@ -2,7 +2,6 @@
 //! and the remaining quorum. Pure. Each type of run implements the faults in its own way.
 
 pub mod ceremonies; // the operator of a locked group
-pub mod events; // the events of faults and heals
 mod plan; // the schedule
 mod targets; // the affected members and links
 

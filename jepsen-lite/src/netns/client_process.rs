@@ -5,15 +5,14 @@
 //! Slot 0 uses any member. Each of the other slots uses a single one.
 
 use super::cluster::{LABEL, PIN};
-use super::recorder::now;
+use super::member_client::{MemberSockets, monotonic_time};
 use super::register::RegisterClient;
-use super::tenant_sockets::TenantSockets;
-use crate::history::{Event, History, write_jsonl};
+use crate::history::{Event, History, lock};
 use crate::limits;
-use crate::sim::parts::lock;
-use crate::tenants::{TenantWorker, WORKERS};
-use crate::values::{self, ValueWorker};
-use crate::workload::{Call, CallResult, Client, KnownKeys, Outcome, WorkloadConfig, join_id, value_of};
+use crate::op::{Call, Ending, Op, WorkloadConfig};
+use crate::workload::tenants::{TenantWorker, WORKERS};
+use crate::workload::values::{self, ValueWorker};
+use crate::workload::{Client, KnownKeys, is_imported, join_id, read_id, value_of};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
 use cryptoki::error::{Error, RvError};
 use cryptoki::mechanism::Mechanism;
@@ -25,14 +24,14 @@ use futures::executor::block_on;
 use keyraft_client::failover::{ClientOptions, GroupClient};
 use keyraft_client::{MemberAddress, Sockets, run_blocking};
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The task of the process.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Job {
     /// The module.
     pub module: PathBuf,
@@ -40,8 +39,8 @@ pub struct Job {
     pub sockets: Vec<PathBuf>,
     /// The operations of the clients.
     pub config: WorkloadConfig,
-    /// The beginning of the run on the monotonic clock, nanoseconds.
-    pub base: u64,
+    /// The beginning of the run on the monotonic clock.
+    pub base: Duration,
 }
 
 impl Job {
@@ -56,7 +55,7 @@ impl Job {
 const BLOCK: [u8; 16] = [7; 16];
 /// The numbers of session keys start here. Those of the group's objects are lower, and the handles of
 /// different slots overlap.
-const FIRST_SESSION_KEY: i64 = 1 << 48;
+const FIRST_SESSION_KEY: u64 = 1 << 48;
 /// The longest pause between two calls about values, milliseconds.
 const VALUE_PAUSE_MAX_MS: u64 = 100;
 
@@ -65,22 +64,18 @@ struct Shared<'a> {
     library: &'a Pkcs11,
     known_keys: Mutex<KnownKeys>,
     /// The module's handles by the number of the key. For an object of the group, both are equal.
-    handles: Mutex<BTreeMap<i64, ObjectHandle>>,
+    handles: Mutex<BTreeMap<u64, ObjectHandle>>,
     /// The number of the next session key.
-    next_session_key: AtomicI64,
+    next_session_key: AtomicU64,
     stop: AtomicBool,
 }
 
 impl Shared<'_> {
     fn write_event(&self, event: Event) {
-        let event = Event { time: Some(now().saturating_sub(self.job.base)), ..event };
-        let mut line = Vec::new();
-        if write_jsonl(&History::new(vec![event]), &mut line).is_ok() {
-            let mut out = std::io::stdout().lock();
-            // If the parent process has ended, there is nothing left to do.
-            if out.write_all(&line).and_then(|()| out.flush()).is_err() {
-                self.stop.store(true, Ordering::Relaxed);
-            }
+        let time = monotonic_time().saturating_sub(self.job.base).as_nanos() as u64;
+        // If the parent process has ended, there is nothing left to do.
+        if History(vec![(time, event)]).write(std::io::stdout().lock()).is_err() {
+            self.stop.store(true, Ordering::Relaxed);
         }
     }
 }
@@ -107,7 +102,7 @@ pub fn run_clients(job: &Job) -> Result<(), String> {
         library: &library,
         known_keys: Mutex::default(),
         handles: Mutex::default(),
-        next_session_key: AtomicI64::new(FIRST_SESSION_KEY),
+        next_session_key: AtomicU64::new(FIRST_SESSION_KEY),
         stop: AtomicBool::new(false),
     };
     let (tenant_keys, value_calls) = (Mutex::default(), AtomicU64::new(0));
@@ -121,7 +116,7 @@ pub fn run_clients(job: &Job) -> Result<(), String> {
             let shared = &shared;
             let sockets = job.sockets_of(client.member());
             // The beginning of the run distinguishes the clients of two runs.
-            let registers = RegisterClient::new(sockets, job.base.wrapping_add(index as u64));
+            let registers = RegisterClient::new(sockets, job.base.as_nanos() as u64 + index as u64);
             let mut state =
                 ClientState { shared, slot, session: None, own_sessions: BTreeMap::new(), registers };
             all.push(scope.spawn(move || {
@@ -130,8 +125,8 @@ pub fn run_clients(job: &Job) -> Result<(), String> {
             }));
         }
         for index in (0..WORKERS).filter(|_| job.config.workload.has_tenants()) {
-            let sockets = TenantSockets::new(&job.sockets, |event| shared.write_event(event));
-            let worker = TenantWorker::new(sockets, &job.config, index);
+            let record = |event| shared.write_event(event);
+            let worker = TenantWorker::new(MemberSockets::new(&job.sockets), record, &job.config, index);
             scope.spawn(|| block_on(worker.run(&tenant_keys, || !shared.stop.load(Ordering::Relaxed))));
         }
         for index in 0..values::workers(&job.config) {
@@ -161,11 +156,12 @@ fn run_client(mut client: Client, state: &mut ClientState<'_>) {
             continue;
         };
         let call = client.next(&mut lock(&shared.known_keys));
-        shared.write_event(client.call_event(&call));
-        let outcome = state.execute(&session, &call);
-        let event = client.end_event(&call, &outcome, &mut lock(&shared.known_keys));
+        shared.write_event(Event::Call(client.process(), call.clone()));
+        let ending = state.execute(&session, &call).unwrap_or_else(ending_of);
+        let is_answered = ending.is_answered();
+        let event = client.end(&call, ending, &mut lock(&shared.known_keys));
         shared.write_event(event);
-        if outcome.answered() {
+        if is_answered {
             // A session that may have lost its login is opened again.
             state.session = Some(session);
         }
@@ -186,7 +182,7 @@ struct ClientState<'a> {
     slot: Slot,
     session: Option<Session>,
     /// Additional sessions, by the key that was created in each.
-    own_sessions: BTreeMap<i64, Session>,
+    own_sessions: BTreeMap<u64, Session>,
     registers: RegisterClient,
 }
 
@@ -195,63 +191,40 @@ impl ClientState<'_> {
         self.session.take().or_else(|| login(self.shared.library, self.slot).ok())
     }
 
-    /// The number of an object of the group. Its handle is stored.
-    fn register_handle(&self, key: ObjectHandle) -> i64 {
-        let number = i64::try_from(key.handle()).unwrap_or(i64::MAX);
-        lock(&self.shared.handles).insert(number, key);
-        number
+    /// Stores the handles of objects of the group, which are their numbers.
+    fn keys(&self, handles: Vec<ObjectHandle>) -> Ending {
+        lock(&self.shared.handles).extend(handles.iter().map(|key| (key.handle(), *key)));
+        Ending::Keys(handles.iter().map(|key| key.handle()).collect())
     }
 
-    fn execute(&mut self, session: &Session, call: &Call) -> Outcome {
-        let key = match call {
-            Call::Create { label, tag } => {
-                let created = self.create(session, label, tag, call.imports());
-                return to_outcome(created.map(|key| CallResult::Key(self.register_handle(key))));
+    fn execute(&mut self, session: &Session, call: &Call) -> Result<Ending, Error> {
+        let number = call.key.unwrap_or(0);
+        let handle = lock(&self.shared.handles).get(&number).copied();
+        let set = |key, text: &str| session.update_attributes(key, &[id_attribute(&call.tag, text)]);
+        match (call.op, handle) {
+            (Op::Create, _) => return Ok(self.keys(vec![self.create(session, &call.name, &call.tag)?])),
+            (Op::Find, _) => {
+                let template = [Attribute::Token(true), Attribute::Label(call.name.clone().into_bytes())];
+                return Ok(self.keys(session.find_objects(&template)?));
             }
-            Call::Find { label } => {
-                let template = [Attribute::Token(true), Attribute::Label(label.clone().into_bytes())];
-                let found = session.find_objects(&template);
-                return to_outcome(found.map(|keys| {
-                    CallResult::Keys(keys.iter().map(|key| self.register_handle(*key)).collect())
-                }));
+            (Op::ReadRegister, _) => return Ok(self.registers.read(number)),
+            (Op::CompareAndSet(from, to), _) => return Ok(self.registers.cas(call, from, to)),
+            (Op::SessionCreate, _) => return Ok(Ending::Keys(vec![self.create_session_key()?])),
+            (Op::SessionEnd, _) => self.own_sessions.remove(&number).map_or(Ok(()), Session::close)?,
+            (_, None) => return Ok(Ending::Absent),
+            (Op::Read, Some(key)) => {
+                let id = session.get_attributes(key, &[AttributeType::Id])?.pop();
+                return Ok(read_id(&if let Some(Attribute::Id(id)) = id { id } else { Vec::new() }));
             }
-            Call::Read { key } => return self.registers.read(*key),
-            Call::Cas { key, tag, from, to } => return self.registers.cas(*key, tag, *from, *to),
-            Call::SessionCreate { .. } => return to_outcome(self.create_session_key().map(CallResult::Key)),
-            Call::SessionEnd { key, .. } => {
-                let closed = self.own_sessions.remove(key).map_or(Ok(()), Session::close);
-                return to_outcome(closed.map(|()| CallResult::Done));
-            }
-            Call::Use { key, .. } | Call::SessionUse { key, .. } | Call::ReadAttribute { key, .. } => key,
-            Call::Set { key, .. } | Call::Write { key, .. } | Call::Delete { key, .. } => key,
-        };
-        let Some(key) = lock(&self.shared.handles).get(key).copied() else { return Outcome::Absent };
-        let set = |tag: &str, value: &str| {
-            to_outcome(session.update_attributes(key, &[id_attribute(tag, value)]).map(|()| CallResult::Done))
-        };
-        match call {
-            Call::ReadAttribute { .. } => {
-                to_outcome(session.get_attributes(key, &[AttributeType::Id]).map(|all| {
-                    let id = all
-                        .into_iter()
-                        .find_map(|one| if let Attribute::Id(id) = one { Some(id) } else { None });
-                    CallResult::Id(String::from_utf8_lossy(&id.unwrap_or_default()).into_owned())
-                }))
-            }
-            Call::Set { tag, value, .. } => set(tag, value),
-            Call::Write { tag, value, .. } => set(tag, &value.to_string()),
-            Call::Delete { .. } => to_outcome(session.destroy_object(key).map(|()| CallResult::Done)),
-            _ => to_outcome(session.encrypt(&Mechanism::AesEcb, key, &BLOCK).map(|_| CallResult::Done)),
+            (Op::Set, Some(key)) => set(key, &call.text)?,
+            (Op::WriteRegister(number), Some(key)) => set(key, &number.to_string())?,
+            (Op::Delete, Some(key)) => session.destroy_object(key)?,
+            (_, Some(key)) => drop(session.encrypt(&Mechanism::AesEcb, key, &BLOCK)?),
         }
+        Ok(Ending::Done)
     }
 
-    fn create(
-        &self,
-        session: &Session,
-        label: &str,
-        tag: &str,
-        imported: bool,
-    ) -> Result<ObjectHandle, Error> {
+    fn create(&self, session: &Session, label: &str, tag: &str) -> Result<ObjectHandle, Error> {
         let mut template = vec![
             Attribute::Token(true),
             Attribute::Encrypt(true),
@@ -259,7 +232,7 @@ impl ClientState<'_> {
             Attribute::Label(label.as_bytes().to_vec()),
             id_attribute(tag, ""),
         ];
-        if !imported {
+        if !is_imported(tag) {
             template.push(Attribute::ValueLen(32.into()));
             return session.generate_key(&Mechanism::AesKeyGen, &template);
         }
@@ -272,7 +245,7 @@ impl ClientState<'_> {
         session.create_object(&template)
     }
 
-    fn create_session_key(&mut self) -> Result<i64, Error> {
+    fn create_session_key(&mut self) -> Result<u64, Error> {
         let session = login(self.shared.library, self.slot)?;
         let template = [Attribute::Token(false), Attribute::ValueLen(32.into()), Attribute::Encrypt(true)];
         let key = session.generate_key(&Mechanism::AesKeyGen, &template)?;
@@ -287,17 +260,14 @@ fn id_attribute(tag: &str, value: &str) -> Attribute {
     Attribute::Id(join_id(tag, value).into_bytes())
 }
 
-/// The result of a call. A failed change may have been executed, unless the error excludes that.
-fn to_outcome(outcome: Result<CallResult, Error>) -> Outcome {
-    match outcome {
-        Ok(result) => Outcome::Done(result),
-        Err(Error::Pkcs11(RvError::KeyHandleInvalid | RvError::ObjectHandleInvalid, _)) => Outcome::Absent,
-        Err(
-            error @ Error::Pkcs11(
-                RvError::FunctionRejected | RvError::UserNotLoggedIn | RvError::ActionProhibited,
-                _,
-            ),
-        ) => Outcome::NotExecuted(error.to_string()),
-        Err(error) => Outcome::Unknown(error.to_string()),
+/// A failed change may have been executed, unless the error excludes that.
+fn ending_of(error: Error) -> Ending {
+    match error {
+        Error::Pkcs11(RvError::KeyHandleInvalid | RvError::ObjectHandleInvalid, _) => Ending::Absent,
+        Error::Pkcs11(
+            RvError::FunctionRejected | RvError::UserNotLoggedIn | RvError::ActionProhibited,
+            _,
+        ) => Ending::Failed(error.to_string()),
+        _ => Ending::Unknown(error.to_string()),
     }
 }

@@ -192,6 +192,10 @@ impl Cluster {
         self.path(&format!("m{index}/sock"))
     }
 
+    pub fn sockets(&self) -> Vec<PathBuf> {
+        (0..self.count()).map(|index| self.socket(index)).collect()
+    }
+
     /// The last snapshot of a member, if there is one.
     pub fn snapshot(&self, index: usize) -> PathBuf {
         self.path(&format!("m{index}/data/snapshots/checkpoint"))

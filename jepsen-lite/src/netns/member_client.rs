@@ -1,14 +1,13 @@
 //! Requests to one member over its socket, like those of keyraft's own client.
 
-use crate::observations::{KeyUseResult, list_keys, objects_at};
-use futures::executor::block_on;
+use crate::environment::Environment;
+use crate::history::lock;
 pub use keyraft_client::CallError;
 use keyraft_client::Connection;
-use keyraft_client::objects::SendRequest;
-use keyraft_core::domain::MemberId;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, ObjectRow, typed};
+use keyraft_protocol::{Answer, ApiError, ClientRequest, FailureKind, GroupStatus, typed};
+use rustix::time::{ClockId, clock_gettime};
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// A member with its socket.
@@ -50,29 +49,38 @@ impl MemberClient {
         let answer = self.call(&status.request, limit).map_err(|error| error.to_string())?;
         (status.read)(answer).map_err(|failure| failure.message)
     }
+}
 
-    /// All keys with all attributes, according to this member, which has this id.
-    pub fn list(&mut self, id: MemberId, limit: Duration) -> Result<Vec<ObjectRow>, String> {
-        let objects = objects_at(Blocking { member: Mutex::new(self), limit }, id);
-        block_on(list_keys(&objects))
-    }
+/// The machine's monotonic clock. All processes share it, so the events of the clients' process can be ordered among the others.
+pub fn monotonic_time() -> Duration {
+    clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
+}
 
-    /// Uses a key at this member only, which has this id.
-    pub fn use_key(&mut self, object: i64, id: MemberId, limit: Duration) -> KeyUseResult {
-        let objects = objects_at(Blocking { member: Mutex::new(self), limit }, id);
-        block_on(KeyUseResult::of(&objects, object))
+/// The sockets of all members, for one thread, which each request blocks.
+pub struct MemberSockets(Vec<Mutex<MemberClient>>);
+
+impl MemberSockets {
+    pub fn new(sockets: &[PathBuf]) -> Self {
+        Self(sockets.iter().map(|socket| MemberClient::new(socket.clone()).into()).collect())
     }
 }
 
-/// Waits for each answer in the calling thread.
-struct Blocking<'a> {
-    member: Mutex<&'a mut MemberClient>,
-    limit: Duration,
-}
+impl Environment for MemberSockets {
+    const PAUSE_MAX_MS: u64 = 60;
 
-impl SendRequest for Blocking<'_> {
-    async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        let mut member = self.member.lock().unwrap_or_else(PoisonError::into_inner);
-        member.request(&request, self.limit)
+    fn uid(&self) -> u32 {
+        rustix::process::geteuid().as_raw()
+    }
+
+    async fn send(&self, member: usize, request: ClientRequest, limit: Duration) -> Result<Answer, ApiError> {
+        lock(&self.0[member]).request(&request, limit)
+    }
+
+    async fn sleep(time: Duration) {
+        std::thread::sleep(time);
+    }
+
+    fn now() -> Duration {
+        monotonic_time()
     }
 }

@@ -16,11 +16,9 @@ mod net; // network namespaces
 mod outside; // runs without network namespaces
 mod power; // cuts the power of a file system
 mod probes; // observes the members
-mod recorder; // records the history
 mod register; // the register workload over the members' sockets
 mod run; // combines everything
 mod switch; // the switch between the members
-mod tenant_sockets; // connects the workers in tenants
 mod tun; // creates network devices
 
 use crate::leaks;

@@ -2,12 +2,10 @@
 
 use super::exit_reasons;
 use super::faults::FaultInjector;
-use super::recorder::Recorder;
-use crate::nemesis::{
-    AppliedFault, Fault, ScheduledFault, choose_targets, duration_range, events, next_round,
-};
+use crate::history::{Event, Recorder};
+use crate::limits;
+use crate::nemesis::{AppliedFault, Fault, ScheduledFault, choose_targets, duration_range, next_round};
 use crate::rng::Rng;
-use crate::{limits, observations};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::LogIndex;
 use std::collections::BTreeSet;
@@ -71,7 +69,11 @@ impl Nemesis<'_> {
             if is_start {
                 if let Some(operator) = &mut self.injector.operator {
                     std::thread::sleep(operator.take_random_steps(self.injector.cluster));
-                    operator.events.drain(..).for_each(|event| self.recorder.record(event));
+                    operator
+                        .steps
+                        .drain(..)
+                        .map(Event::Ceremony)
+                        .for_each(|event| self.recorder.record(event));
                     // The steps must not shorten the fault.
                     start += Clock.now().saturating_duration_since(at);
                 }
@@ -102,7 +104,7 @@ impl Nemesis<'_> {
         for (member, why) in self.injector.cluster.take_exit_reasons() {
             let faults = self.recent_faults.iter().filter(|(_, affected)| *affected == member);
             let excused = exit_reasons::is_explained_by(&why, &faults.map(|(fault, _)| *fault).collect());
-            self.recorder.record(observations::exit_event(member, why, excused));
+            self.recorder.record(Event::Exit { member, why, excused });
         }
     }
 
@@ -112,7 +114,7 @@ impl Nemesis<'_> {
         self.recent_faults.extend(applied.members.iter().map(|member| (scheduled.fault, *member)));
         self.active.push((scheduled, applied.clone()));
         let active: Vec<AppliedFault> = self.active.iter().map(|(_, applied)| applied.clone()).collect();
-        self.recorder.record(events::fault_started(scheduled, &applied, &active, count));
+        self.recorder.record(Event::fault_started(scheduled, &applied, &active, count));
         self.injector.begin(&applied, &active, rng)
     }
 
@@ -121,7 +123,7 @@ impl Nemesis<'_> {
         let (_, applied) = self.active.remove(at);
         let others: Vec<AppliedFault> = self.active.iter().map(|(_, applied)| applied.clone()).collect();
         self.injector.end(&applied, &others)?;
-        self.recorder.record(events::fault_ended(scheduled, &others, self.injector.cluster.count()));
+        self.recorder.record(Event::fault_ended(scheduled, &others, self.injector.cluster.count()));
         Ok(())
     }
 
@@ -143,7 +145,7 @@ impl Nemesis<'_> {
             let finished = operator.as_mut().map(|operator| operator.finish(*cluster)).transpose();
             operator
                 .iter_mut()
-                .flat_map(|operator| operator.events.drain(..))
+                .flat_map(|operator| operator.steps.drain(..).map(Event::Ceremony))
                 .for_each(|event| self.recorder.record(event));
             match finished
                 .and_then(|_| observer.check_recovered(cluster, clients, first_index.unwrap_or(LogIndex(0))))
@@ -163,7 +165,7 @@ impl Nemesis<'_> {
         let took = Clock.now().saturating_duration_since(began);
         self.record_exits();
         self.recent_faults.clear();
-        self.recorder.record(events::recovery_result(took, (!in_time).then_some(why)));
+        self.recorder.record(Event::Recovery { took, failure: (!in_time).then_some(why) });
         Ok(in_time)
     }
 }

@@ -2,21 +2,19 @@
 //! state of each at the end.
 
 use super::cluster::Cluster;
-use super::member_client::MemberClient;
-use super::recorder::Recorder;
-use crate::history::Event;
+use super::member_client::{MemberClient, MemberSockets};
+use crate::history::{Event, Recorder, lock};
 use crate::limits;
-use crate::nemesis::events;
-use crate::observations::{self, KeyEvent, ProbeQueue, RecoveryCriteria};
-use crate::sim::parts::lock;
+use crate::observations::{self, KeyEvent, Observed, ProbeQueue, RETRY_PAUSE, RecoveryCriteria};
+use futures::executor::block_on;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_protocol::GroupStatus;
+use std::cell::RefCell;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::time::Duration;
 
 /// The observed state of the group.
 #[derive(Debug)]
@@ -112,11 +110,11 @@ impl GroupObserver {
     pub fn probe_keys(
         &self,
         index: usize,
-        socket: PathBuf,
+        sockets: &MemberSockets,
         key_events: &Receiver<KeyEvent>,
         recorder: &Recorder,
     ) {
-        let (mut member, mut queue) = (MemberClient::new(socket), ProbeQueue::default());
+        let (member, mut queue) = (Observed(sockets, index, |index| self.id(index)), ProbeQueue::default());
         loop {
             // Keys are also used while no new ones are created.
             let first = match key_events.recv_timeout(limits::OBSERVATION_INTERVAL) {
@@ -124,17 +122,8 @@ impl GroupObserver {
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
-            let probes = queue.next(first.into_iter().chain(key_events.try_iter()));
-            let Some(id) = self.id(index) else { continue };
-            for (function, object) in probes {
-                let is_in_sync = |member: &mut MemberClient| {
-                    let status = member.status(limits::OBSERVATION_TIMEOUT);
-                    status.is_ok_and(|status| observations::is_in_sync(&status, id))
-                };
-                let before = is_in_sync(&mut member);
-                let used = member.use_key(object, id, limits::OBSERVATION_TIMEOUT);
-                let after = is_in_sync(&mut member);
-                recorder.record(observations::probe_event(function, index, object, (before, &used, after)));
+            for cause in queue.next(first.into_iter().chain(key_events.try_iter())) {
+                recorder.record(block_on(member.probe(cause)));
             }
         }
     }
@@ -153,7 +142,7 @@ impl GroupObserver {
             let is_last = Clock.now() >= began + limits::QUIESCENCE_TIMEOUT;
             let before = check_idle();
             if before.is_err() && !is_last {
-                std::thread::sleep(Duration::from_millis(100));
+                std::thread::sleep(RETRY_PAUSE);
                 continue;
             }
             let events = self.list_and_use_keys(cluster, stop);
@@ -163,46 +152,24 @@ impl GroupObserver {
             }
             events.into_iter().for_each(|event| recorder.record(event));
             if change.is_some() {
-                recorder
-                    .record(events::recovery_result(Clock.now().saturating_duration_since(began), change));
+                recorder.record(Event::Recovery {
+                    took: Clock.now().saturating_duration_since(began),
+                    failure: change,
+                });
             }
             return;
         }
     }
 
-    /// The list of keys of every member, and a use of each key. A member that does not answer has no entry,
-    /// which the checkers report. If the run is stopped, this ends immediately, and if no member answers,
-    /// soon.
+    /// If the run is stopped, this ends immediately, and if no member answers, soon.
     fn list_and_use_keys(&self, cluster: &Cluster, stop: &AtomicBool) -> Vec<Event> {
-        let mut events = Vec::new();
+        let (events, sockets) = (RefCell::new(Vec::new()), MemberSockets::new(&cluster.sockets()));
         let deadline = Clock.now() + limits::FINAL_OBSERVATION_TIMEOUT * 10;
+        let is_running = || !stop.load(Ordering::Relaxed) && Clock.now() < deadline;
         for index in 0..self.count {
-            let Some(id) = self.id(index) else { continue };
-            let mut member = MemberClient::new(cluster.socket(index));
-            let rows = retry(stop, || member.list(id, limits::OBSERVATION_TIMEOUT * 5));
-            let Ok(rows) = rows else { continue };
-            events.push(observations::list_event(index, &rows));
-            for row in rows.iter().take_while(|_| !stop.load(Ordering::Relaxed) && Clock.now() < deadline) {
-                let object = i64::try_from(row.object.0).unwrap_or(i64::MAX);
-                let output =
-                    retry(stop, || member.use_key(object, id, limits::OBSERVATION_TIMEOUT * 5).into_output());
-                // If a key cannot be used, there is no output, which the checker reports.
-                let Ok(output) = output else { continue };
-                events.push(observations::output_event(index, object, &output));
-            }
+            let member = Observed(&sockets, index, |index| self.id(index));
+            block_on(member.list_and_use_keys(|event| events.borrow_mut().push(event), is_running));
         }
-        events
-    }
-}
-
-/// Retries until [`limits::FINAL_OBSERVATION_TIMEOUT`] has passed.
-fn retry<T>(stop: &AtomicBool, mut request: impl FnMut() -> Result<T, String>) -> Result<T, String> {
-    let end = Clock.now() + limits::FINAL_OBSERVATION_TIMEOUT;
-    loop {
-        match request() {
-            Ok(answer) => return Ok(answer),
-            Err(why) if Clock.now() >= end || stop.load(Ordering::Relaxed) => return Err(why),
-            Err(_) => std::thread::sleep(Duration::from_millis(100)),
-        }
+        events.into_inner()
     }
 }

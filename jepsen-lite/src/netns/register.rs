@@ -4,13 +4,13 @@
 
 use super::member_client::{CallError, MemberClient};
 use crate::limits;
-use crate::observations::read_register;
-use crate::workload::{CallResult, Outcome, join_id};
+use crate::observations::{compare_and_set, compared, read_register};
+use crate::op::{Call, Ending};
 use futures::executor::block_on;
 use keyraft_client::objects::SendRequest;
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{AttributeType, AttributeValue, ClientId, ObjectId, RequestId};
-use keyraft_protocol::{Answer, ApiError, ClientRequest, CompareAndSet, FailureKind, RetryAdvice};
+use keyraft_core::domain::{ClientId, RequestId};
+use keyraft_protocol::{Answer, ApiError, Change, ClientRequest, FailureKind, RetryAdvice};
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -34,31 +34,21 @@ impl RegisterClient {
     }
 
     /// Reads the number of an object.
-    pub fn read(&mut self, key: i64) -> Outcome {
+    pub fn read(&mut self, key: u64) -> Ending {
         block_on(read_register(RegisterReader(Mutex::new(self)), key))
     }
 
     /// Sets the number to `to` if it is `from`.
-    pub fn cas(&mut self, key: i64, tag: &str, from: i64, to: i64) -> Outcome {
-        let Some(client) = self.client_id() else { return Outcome::NotExecuted("no member answers".into()) };
+    pub fn cas(&mut self, call: &Call, from: u64, to: u64) -> Ending {
+        let Some(client) = self.client_id() else { return Ending::Failed("no member answers".into()) };
         self.sequence += 1;
-        let id = |number: i64| AttributeValue::Bytes(join_id(tag, &number.to_string()).into_bytes());
-        let request = ClientRequest::CompareAndSet(Box::new(CompareAndSet {
-            request: RequestId { client, sequence: self.sequence },
-            watermark: self.sequence,
-            object: ObjectId(u64::try_from(key).unwrap_or(0)),
-            attribute: AttributeType::ID,
-            expected: Some(id(from)),
-            value: id(to),
-            time_left_ms: 0,
-        }));
-        match self.retry(&request) {
-            Ok(Answer::ComparedAndSet(true)) => Outcome::Done(CallResult::Done),
-            Ok(Answer::ComparedAndSet(false)) => Outcome::CompareFailed,
-            Ok(_) => Outcome::Unknown(ApiError::unexpected_answer().message),
-            Err((failure, _)) if failure.is_not_found() => Outcome::Absent,
-            Err((failure, true)) => Outcome::Unknown(failure.message),
-            Err((failure, false)) => Outcome::NotExecuted(failure.message),
+        let change =
+            Change { request: RequestId { client, sequence: self.sequence }, watermark: self.sequence };
+        match self.retry(&compare_and_set(call, from, to, change)) {
+            Ok(answer) => compared(answer),
+            Err((failure, _)) if failure.is_not_found() => Ending::Absent,
+            Err((failure, true)) => Ending::Unknown(failure.message),
+            Err((failure, false)) => Ending::Failed(failure.message),
         }
     }
 

@@ -1,23 +1,23 @@
 //! A run with real members: the group, its clients, its faults, and the history.
 
+use super::client_process::Job;
 use super::cluster::{Cluster, FaultRequirements};
 use super::faults::FaultInjector;
 use super::leaks::search_files;
+use super::member_client::{MemberSockets, monotonic_time};
 use super::nemesis::Nemesis;
 use super::probes::GroupObserver;
-use super::recorder::Recorder;
-use super::tenant_sockets::TenantSockets;
-use crate::edn::Value;
-use crate::history::{Event, Function, History, parse};
-use crate::isolation::Mode;
+use crate::history::{Demands, Event, Group, History, Process, Recorder};
 use crate::nemesis::Fault;
 use crate::nemesis::ceremonies::CeremonyOperator;
-use crate::observations::{self, KeyEvent};
-use crate::tenants::{TenantWorker, WORKERS};
-use crate::workload::{WorkloadConfig, mark};
+use crate::observations::KeyEvent;
+use crate::op::WorkloadConfig;
+use crate::workload::mark;
+use crate::workload::tenants::{TenantWorker, WORKERS};
 use crate::{limits, report};
 use futures::executor::block_on;
 use keyraft_core::clock::Clock;
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -43,8 +43,8 @@ pub struct Options {
     pub faults: Vec<Fault>,
     /// The duration.
     pub time: Duration,
-    /// The behaviour of members without a quorum.
-    pub mode: Mode,
+    /// True if members without a quorum do not serve.
+    pub is_fenced: bool,
     /// The directory for the members' logs.
     pub out: PathBuf,
     /// The command that repeats the run.
@@ -54,9 +54,9 @@ pub struct Options {
 /// A run of at least this length must have taken a snapshot.
 const SNAPSHOT_TIME_MIN: Duration = Duration::from_secs(600);
 /// Minimum number of answers per second. With fewer, the run proves too little.
-const ANSWERS_A_SECOND: u64 = 10;
+const ANSWERS_A_SECOND: usize = 10;
 /// Minimum percentage of answered operations.
-const ANSWERED_PERCENT: i64 = 40;
+const ANSWERED_PERCENT: usize = 40;
 /// Keys that wait for their use at a hanging member.
 const KEY_EVENTS_MAX: usize = 256;
 
@@ -81,7 +81,7 @@ pub fn run(
     let mut cluster =
         Cluster::prepare(&options.keyraft, options.config.members, requirements, options.config.seed)?;
     cluster.form(stop, &mut *report_progress).inspect_err(|_| cluster.keep_logs(&options.out))?;
-    if options.mode == Mode::Fence {
+    if options.is_fenced {
         cluster.run_keyraft(0, &["option", "set", "isolated_service", "fence"], stop)?;
     }
     if options.config.workload.has_tenants() {
@@ -89,8 +89,8 @@ pub fn run(
             .inspect_err(|_| cluster.keep_logs(&options.out))?;
     }
     let observer = GroupObserver::new(&cluster)?;
-    let recorder = Recorder::new();
-    recorder.record(Event::nemesis(Function::Group, describe_group(options)));
+    let recorder = Recorder::new(monotonic_time);
+    recorder.record(describe_group(options));
     let end = AtomicBool::new(false);
     let outcome = std::thread::scope(|scope| {
         let mut key_events = Vec::new();
@@ -100,8 +100,8 @@ pub fn run(
             let (observer, recorder, end) = (&observer, &recorder, &end);
             let (socket, snapshot) = (cluster.socket(index), cluster.snapshot(index));
             scope.spawn(move || observer.watch(index, socket, snapshot, recorder, end));
-            let socket = cluster.socket(index);
-            scope.spawn(move || observer.probe_keys(index, socket, &receive, recorder));
+            let sockets = MemberSockets::new(&cluster.sockets());
+            scope.spawn(move || observer.probe_keys(index, &sockets, &receive, recorder));
         }
         let outcome =
             run_workload(options, &mut cluster, &observer, &recorder, key_events, stop, report_progress);
@@ -124,9 +124,8 @@ fn tenant_worker<R: Fn(Event)>(
     options: &Options,
     cluster: &Cluster,
     record: R,
-) -> TenantWorker<TenantSockets<R>> {
-    let sockets: Vec<PathBuf> = (0..cluster.count()).map(|index| cluster.socket(index)).collect();
-    TenantWorker::new(TenantSockets::new(&sockets, record), &options.config, WORKERS)
+) -> TenantWorker<MemberSockets, R> {
+    TenantWorker::new(MemberSockets::new(&cluster.sockets()), record, &options.config, WORKERS)
 }
 
 /// The observations after the clients have ended.
@@ -147,61 +146,41 @@ fn record_final_state(
     }
     // There was no fault since all members were last in sync.
     for (member, why) in cluster.take_exit_reasons() {
-        recorder.record(observations::exit_event(member, why, false));
+        recorder.record(Event::Exit { member, why, excused: false });
     }
     if stop.load(Ordering::Relaxed) {
         return Err("stopped".into());
     }
     if options.networks {
         report_progress("searching for keys in clear");
-        recorder
-            .record(Event::nemesis(Function::InClear, search_plaintext_keys(cluster, options.config.seed)?));
+        recorder.record(search_plaintext_keys(cluster, options.config.seed)?);
     }
     Ok(())
 }
 
 /// Ends all members, and searches their files and their traffic for plaintext keys.
-fn search_plaintext_keys(cluster: &mut Cluster, seed: u64) -> Result<Value, String> {
+fn search_plaintext_keys(cluster: &mut Cluster, seed: u64) -> Result<Event, String> {
     (0..cluster.count()).for_each(|index| cluster.kill(index));
     let traffic = cluster.stop_network()?;
     let files = search_files(&cluster.path(""), mark(seed))?;
-    let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-    let paths = files.leaks.iter().map(|path| path.display().to_string());
-    let leaks = paths.chain(traffic.leaks.iter().cloned()).map(Value::Text).collect();
-    Ok(Value::map([
-        ("disk-bytes", number(files.bytes)),
-        ("wire-bytes", number(traffic.bytes)),
-        ("leaks", Value::List(leaks)),
-    ]))
+    let leaks =
+        files.leaks.iter().map(|path| path.display().to_string()).chain(traffic.leaks.iter().cloned());
+    Ok(Event::InClear { disk: files.bytes as usize, wire: traffic.bytes as usize, leaks: leaks.collect() })
 }
 
-fn describe_group(options: &Options) -> Value {
-    let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-    let forces_election = options.faults.iter().any(|fault| fault.forces_election());
-    let snapshot = options.time >= SNAPSHOT_TIME_MIN || options.faults.contains(&Fault::Snapshot);
-    let functions = options.config.workload.functions();
-    let demands = Value::map([
-        ("answered", number(options.time.as_secs() * ANSWERS_A_SECOND)),
-        ("ok-percent", Value::Int(ANSWERED_PERCENT)),
-        ("primaries", Value::Int(if forces_election { 2 } else { 1 })),
-        ("snapshot", Value::Bool(snapshot)),
+fn describe_group(options: &Options) -> Event {
+    let demands = Demands {
+        answered: options.time.as_secs() as usize * ANSWERS_A_SECOND,
+        answered_percent: ANSWERED_PERCENT,
+        primaries: if options.faults.iter().any(|fault| fault.forces_election()) { 2 } else { 1 },
+        snapshot: options.time >= SNAPSHOT_TIME_MIN || options.faults.contains(&Fault::Snapshot),
+        everything: true,
         // Traffic can only be searched with network namespaces.
-        ("in-clear", Value::Bool(options.networks)),
-        ("each-call", Value::Bool(true)),
-        ("tenants", Value::Bool(options.config.workload.has_tenants())),
-        ("values", Value::Bool(options.config.workload.has_values())),
-        ("functions", Value::List(functions.iter().map(|one| Value::keyword(one.name())).collect())),
-    ]);
-    Value::map([
-        ("mode", Value::keyword(options.mode.name())),
-        ("members", number(options.config.members as u64)),
-        ("clients", number(options.config.clients as u64)),
-        ("seed", number(options.config.seed)),
-        ("workload", Value::keyword(options.config.workload.name())),
-        ("faults", Value::List(options.faults.iter().map(|fault| Value::keyword(fault.name())).collect())),
-        ("demands", demands),
-        ("command", Value::Text(options.command.clone())),
-    ])
+        in_clear: options.networks,
+        ..Demands::default()
+    };
+    let Options { config, is_fenced, faults, command, .. } = options.clone();
+    Event::Group(Group { config, is_fenced, faults, demands, command })
 }
 
 /// The process of the clients, which is killed when this is dropped.
@@ -218,24 +197,13 @@ impl Drop for ClientProcess {
 fn start_clients(
     options: &Options,
     cluster: &Cluster,
-    base: u64,
+    base: Duration,
 ) -> Result<(ClientProcess, ChildStdout), String> {
     let own = std::env::current_exe().map_err(|error| format!("this program's path: {error}"))?;
     let mut command = Command::new(own);
-    command.arg("clients").arg("--module").arg(&options.module);
-    for index in 0..options.config.members {
-        command.arg("--socket").arg(cluster.socket(index));
-    }
-    command.arg("--workload").arg(options.config.workload.name());
-    for (name, number) in [
-        ("--clients", options.config.clients as u64),
-        ("--labels", options.config.labels as u64),
-        ("--members", options.config.members as u64),
-        ("--seed", options.config.seed),
-        ("--base", base),
-    ] {
-        command.arg(name).arg(number.to_string());
-    }
+    let job =
+        Job { module: options.module.clone(), sockets: cluster.sockets(), config: options.config, base };
+    command.arg("clients").arg(serde_json::to_string(&job).map_err(|error| error.to_string())?);
     command.env("KEYRAFT_CONFIG", cluster.path("client.toml")).env_remove("KEYRAFT_DEBUG");
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
     let mut child = command.spawn().map_err(|error| format!("the clients' process: {error}"))?;
@@ -260,7 +228,7 @@ fn run_workload(
     let is_locked = options.faults.contains(&Fault::Ceremony);
     let operator =
         is_locked.then(|| CeremonyOperator::start(cluster, options.config.seed, wait)).transpose()?;
-    let (mut clients, out) = start_clients(options, cluster, recorder.start_ns)?;
+    let (mut clients, out) = start_clients(options, cluster, recorder.start)?;
     std::thread::scope(|scope| {
         let reader = scope.spawn(move || read_client_events(out, recorder, &key_events));
         let injector = FaultInjector { cluster, observer, operator, stop };
@@ -298,16 +266,22 @@ fn read_client_events(
     recorder: &Recorder,
     key_events: &[SyncSender<KeyEvent>],
 ) -> Result<(), String> {
+    let mut calls = BTreeMap::new();
     for line in BufReader::new(out).lines() {
-        let line = line.map_err(|error| format!("the clients' events: {error}"))?;
-        let events = parse(&line).map_err(|error| format!("the clients' events: {error}"))?.events;
-        for event in events {
-            for (send, one) in key_events.iter().zip(KeyEvent::of(&event).into_iter().cycle()) {
-                // If the queue of a hanging member is full, the key is skipped.
-                let _ = send.try_send(one);
+        let event = line.and_then(|line| Ok(serde_json::from_str::<(u64, Event)>(&line)?));
+        let (time, event) = event.map_err(|error| format!("the clients' events: {error}"))?;
+        match &event {
+            Event::Call(process @ Process::Client(_), call) => drop(calls.insert(*process, call.clone())),
+            Event::End(process, ending) => {
+                let cause = calls.remove(process).and_then(|call| KeyEvent::of(&call, ending));
+                for (send, cause) in key_events.iter().zip(cause.into_iter().cycle()) {
+                    // If the queue of a hanging member is full, the key is skipped.
+                    let _ = send.try_send(cause);
+                }
             }
-            recorder.record(event);
+            _ => {}
         }
+        recorder.record_at(time, event);
     }
     Ok(())
 }

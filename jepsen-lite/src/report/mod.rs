@@ -1,15 +1,13 @@
 //! Creates the reports of a run from its history: results.json, timeline.html, rate.svg and latency.svg.
 
 mod plots; // rate.svg and latency.svg
-mod results; // results.json
 mod spans; // the duration of faults, and the states of members
 mod timeline; // timeline.html
 
-pub use results::results;
-
 use crate::checker::Findings;
-use crate::history::{History, write_edn, write_jsonl};
-use crate::linearizability::BUDGET;
+use crate::history::History;
+use crate::limits;
+use serde_json::{Map, Value, json};
 use std::fs::File;
 use std::io::BufWriter;
 use std::path::Path;
@@ -26,8 +24,8 @@ fn create(path: &Path) -> Result<BufWriter<File>, String> {
 }
 
 /// The files of a run, in addition to the members' logs.
-const REPORT_FILES: [&str; 7] =
-    [HISTORY, "history.edn", "results.json", "timeline.html", "rate.svg", "latency.svg", "members.log"];
+const REPORT_FILES: [&str; 6] =
+    [HISTORY, "results.json", "timeline.html", "rate.svg", "latency.svg", "members.log"];
 
 /// Creates the directory of a run, and removes the files of an earlier run.
 ///
@@ -48,15 +46,14 @@ pub fn prepare_folder(dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Writes the history of a run in both formats.
+/// Writes the history of a run.
 ///
 /// # Errors
 /// A file cannot be written.
 pub fn save_history(dir: &Path, history: &History) -> Result<(), String> {
     std::fs::create_dir_all(dir).map_err(error_at(dir))?;
-    let (jsonl, edn) = (dir.join(HISTORY), dir.join("history.edn"));
-    write_jsonl(history, create(&jsonl)?).map_err(error_at(&jsonl))?;
-    write_edn(history, create(&edn)?).map_err(error_at(&edn))
+    let path = dir.join(HISTORY);
+    history.write(create(&path)?).map_err(error_at(&path))
 }
 
 /// Runs all checkers on a history, and writes the reports.
@@ -64,7 +61,7 @@ pub fn save_history(dir: &Path, history: &History) -> Result<(), String> {
 /// # Errors
 /// The history is inconsistent, or a file cannot be written.
 pub fn create_reports(dir: &Path, history: &History) -> Result<Findings, String> {
-    let findings = crate::checker::check_all(history, BUDGET).map_err(|error| error.to_string())?;
+    let findings = crate::checker::check_all(history, limits::STEPS_MAX)?;
     let path = dir.join("results.json");
     let text =
         serde_json::to_string_pretty(&results(history, &findings)).map_err(|error| error.to_string())?;
@@ -74,4 +71,32 @@ pub fn create_reports(dir: &Path, history: &History) -> Result<Findings, String>
     plots::rate(&dir.join("rate.svg"), history)?;
     plots::latency(&dir.join("latency.svg"), history)?;
     Ok(findings)
+}
+
+/// The verdict, the findings of all checkers, and the command that repeats the run.
+fn results(history: &History, findings: &Findings) -> Value {
+    let checkers = findings.all.iter().map(|finding| {
+        let numbers =
+            Map::from_iter(finding.numbers.iter().map(|(name, number)| (name.to_string(), json!(number))));
+        let result = json!({
+            "passes": finding.passes(), "looked": finding.checked, "wrong": finding.violations,
+            "complaints": finding.complaints, "numbers": numbers,
+        });
+        (finding.name.to_string(), result)
+    });
+    let linearizability = &findings.linearizability;
+    let window = linearizability.counterexample.as_ref().map(|record| {
+        json!({"key": record.name, "from-event": record.called, "to-event": record.answered, "call": record.to_string()})
+    });
+    json!({
+        "passes": findings.pass(),
+        "verdict": linearizability.verdict.to_string(),
+        "operations": linearizability.operations,
+        "judged": linearizability.checked,
+        "steps": linearizability.steps,
+        "window": window,
+        "checkers": Map::from_iter(checkers),
+        "group": history.group(),
+        "reproduce": history.group().map(|group| &group.command),
+    })
 }

@@ -2,7 +2,7 @@
 //! periods of faults.
 
 use super::spans::{self, FaultSpan};
-use crate::history::{History, Operation, OperationOutcome, operations};
+use crate::history::History;
 use crate::limits;
 use plotters::coord::Shift;
 use plotters::coord::types::RangedCoordf64;
@@ -18,12 +18,9 @@ const FAILED: RGBColor = RGBColor(150, 150, 150);
 const UNKNOWN: RGBColor = RGBColor(230, 130, 40);
 const FAULT: RGBColor = RGBColor(200, 80, 80);
 
-/// The colour and name of each result.
-const OUTCOMES: [(OperationOutcome, RGBColor, &str); 3] = [
-    (OperationOutcome::Ok, OK, "answered"),
-    (OperationOutcome::Failed, FAILED, "failed"),
-    (OperationOutcome::Unknown, UNKNOWN, "unknown"),
-];
+/// The colour and name of each [outcome](spans::outcome).
+const OUTCOMES: [(usize, RGBColor, &str); 3] =
+    [(0, OK, "answered"), (1, FAILED, "failed"), (2, UNKNOWN, "unknown")];
 
 fn seconds(time: u64) -> f64 {
     time as f64 / 1e9
@@ -31,13 +28,12 @@ fn seconds(time: u64) -> f64 {
 
 /// For each operation with an end: when it ended and how long it took, in seconds, and its result. "The key
 /// does not exist" counts as success.
-fn finished_operations(history: &History) -> Vec<(f64, f64, OperationOutcome)> {
-    let all: Vec<Operation> = operations(history).unwrap_or_default();
+fn finished_operations(history: &History) -> Vec<(f64, f64, usize)> {
+    let all = spans::operations(history);
     all.iter()
         .filter_map(|operation| {
-            let (from, to) = (history.time(operation.called), history.time(operation.returned?));
-            let end = if operation.absent() { OperationOutcome::Ok } else { operation.outcome };
-            Some((seconds(to), seconds(to.saturating_sub(from)), end))
+            let (from, to) = (history.time(operation.called), history.time(operation.ended?));
+            Some((seconds(to), seconds(to.saturating_sub(from)), spans::outcome(&operation.ending)))
         })
         .collect()
 }
@@ -69,7 +65,7 @@ pub(super) fn latency(path: &Path, history: &History) -> Result<(), String> {
 
 fn draw_rate(path: &Path, history: &History) -> Result<(), PlotError> {
     let (ended, last) = (finished_operations(history), end_seconds(history));
-    let counted = |outcome: OperationOutcome| {
+    let counted = |outcome: usize| {
         let mut counts = vec![0_u32; (last as usize).min(limits::PLOT_SECONDS_MAX) + 1];
         for (at, _, _) in ended.iter().filter(|(_, _, result)| *result == outcome) {
             counts.get_mut(*at as usize).into_iter().for_each(|count| *count += 1);

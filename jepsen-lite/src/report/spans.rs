@@ -1,7 +1,7 @@
 //! The background of the reports: the duration of faults, and the states of the members.
 
-use crate::edn::Value;
-use crate::history::{Event, Function, History};
+use crate::history::{ActiveFault, Event, History, Process, Record, events};
+use crate::op::Ending;
 
 /// How long a status that the primary reported is drawn, ns. Members are observed five times per second.
 const STATUS_NS: u64 = 1_000_000_000;
@@ -24,29 +24,29 @@ pub(super) struct FaultSpan {
 
 /// All faults in order.
 pub(super) fn fault_spans(history: &History) -> Vec<FaultSpan> {
-    let last = history_end(history);
-    let fault = |value: &Value| value.get("fault").and_then(Value::text).unwrap_or("fault").to_string();
-    let ends: Vec<(usize, String)> =
-        history.nemesis_events(&Function::FaultEnd).map(|(at, event)| (at, fault(&event.value))).collect();
-    let in_time = |event: &Event| event.value.get("in-time") == Some(&Value::Bool(true));
-    let recoveries = history.nemesis_events(&Function::Recovery).filter(|(_, event)| in_time(event));
-    let recoveries: Vec<usize> = recoveries.map(|(at, _)| at).collect();
     // The end of the last band in each row.
     let mut row_ends: Vec<u64> = Vec::new();
-    let band = |(at, event): (usize, &Event)| {
-        let name = fault(&event.value);
-        let target = event.value.get("shape").and_then(Value::text).unwrap_or_default();
-        let end = ends.iter().find(|(end, ended)| *end > at && *ended == name);
-        let end = end.map_or(last, |(end, _)| history.time(*end));
-        let recovered = recoveries.iter().find(|recovered| **recovered > at);
-        let recovered = recovered.map_or(last, |recovered| history.time(*recovered)).max(end);
-        let begin = history.time(at);
+    let band = |(at, active): (usize, &ActiveFault)| {
+        let (begin, end) = (history.time(at), history.time(history.end_of_fault(at, active.fault)));
+        let recovered = history.time(history.recovery_after(at)).max(end);
         let row = row_ends.iter().position(|until| *until <= begin).unwrap_or(row_ends.len());
         row_ends.resize(row_ends.len().max(row + 1), 0);
         row_ends[row] = end;
-        FaultSpan { begin, end, recovered, name: format!("{name} {target}").trim_end().to_string(), row }
+        FaultSpan { begin, end, recovered, name: format!("{} {}", active.fault.name(), active.shape), row }
     };
-    history.nemesis_events(&Function::FaultBegin).map(band).collect()
+    events!(history, Event::FaultBegin(active) => active).map(band).collect()
+}
+
+/// The calls of the clients.
+pub(super) fn operations(history: &History) -> Vec<Record> {
+    let mut records = history.records().unwrap_or_default();
+    records.retain(|record| matches!(record.process, Process::Client(_)));
+    records
+}
+
+/// How the reports show an ending: 0 for an answer, 1 for a failure, 2 for an unknown outcome.
+pub(super) fn outcome(ending: &Ending) -> usize {
+    usize::from(!ending.is_answered()) + usize::from(ending.is_unknown())
 }
 
 /// The state of a member according to the primary.
@@ -74,19 +74,19 @@ pub(super) struct StateSpan {
 
 /// The states of the members. They are unknown while there is no primary.
 pub(super) fn state_spans(history: &History, members: usize) -> Vec<StateSpan> {
-    let is_primary = |event: &Event| event.value.get("leads") == Some(&Value::Bool(true));
-    let reports: Vec<(u64, &Event)> = history
-        .nemesis_events(&Function::MemberStatus)
-        .filter(|(_, event)| is_primary(event))
-        .map(|(at, event)| (history.time(at), event))
-        .collect();
+    let reports = events!(history, Event::Status(status) if status.leads() => status);
+    let reports = Vec::from_iter(reports.map(|(at, status)| (history.time(at), status)));
     let mut spans = Vec::new();
     for member in 0..members {
         let mut open: Option<StateSpan> = None;
-        for (at, (from, event)) in reports.iter().enumerate() {
+        for (at, (from, status)) in reports.iter().enumerate() {
             let next = reports.get(at + 1).map_or_else(|| history_end(history), |(next, _)| *next);
             let to = next.min(from.saturating_add(STATUS_NS));
-            let sync_state = member_state(event, member);
+            let sync_state = match status.in_sync.contains(&member) {
+                _ if status.member == member => MemberState::Primary,
+                true => MemberState::InSync,
+                false => MemberState::Behind,
+            };
             match &mut open {
                 Some(one) if one.to == *from && one.state == sync_state => one.to = to,
                 _ => spans.extend(open.replace(StateSpan { member, from: *from, to, state: sync_state })),
@@ -97,47 +97,38 @@ pub(super) fn state_spans(history: &History, members: usize) -> Vec<StateSpan> {
     spans
 }
 
-fn member_state(event: &Event, member: usize) -> MemberState {
-    let index = i64::try_from(member).unwrap_or(i64::MAX);
-    let in_sync = event.value.get("in-sync").and_then(Value::ints).unwrap_or_default();
-    if event.value.int_at("member") == Some(index) {
-        MemberState::Primary
-    } else if in_sync.contains(&index) {
-        MemberState::InSync
-    } else {
-        MemberState::Behind
-    }
-}
-
 /// The time of the last event, ns.
 pub(super) fn history_end(history: &History) -> u64 {
-    history.time(history.events.len().saturating_sub(1))
+    history.time(usize::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::parse;
+    use crate::history::Status;
+    use crate::nemesis::Fault::{self, Kill, Loss, Pause};
 
     #[test]
     fn overlapping_faults_have_separate_rows() {
-        let event = |f: &str, fault: &str, time: u64| {
-            format!(
-                "{{:process :nemesis, :type :info, :f :{f}, :time {time}, :value {{:fault :{fault}, :shape :one}}}}\n"
-            )
+        let begin = |fault: Fault| {
+            let (members, cut, weak) = Default::default();
+            Event::FaultBegin(ActiveFault { fault, shape: "one".into(), members, cut, weak, quorum: true })
         };
-        let log = event("fault-begin", "kill", 1)
-            + &event("fault-begin", "loss", 2)
-            + &event("fault-end", "kill", 3)
-            + &event("fault-begin", "pause", 4)
-            + &event("fault-end", "loss", 5)
-            + &event("fault-end", "pause", 6);
-        let recovery = |in_time: bool| {
-            format!("{{:process :nemesis, :type :info, :f :whole, :time 8, :value {{:in-time {in_time}}}}}\n")
-        };
+        let end = |fault| Event::FaultEnd { fault, weak: [].into() };
         let spans = |in_time: bool| {
-            let later = event("fault-begin", "kill", 9);
-            fault_spans(&parse(&(log.clone() + &recovery(in_time) + &later)).expect("is read"))
+            let recovery =
+                Event::Recovery { took: Default::default(), failure: (!in_time).then(String::new) };
+            let events = [
+                begin(Kill),
+                begin(Loss),
+                end(Kill),
+                begin(Pause),
+                end(Loss),
+                end(Pause),
+                recovery,
+                begin(Kill),
+            ];
+            fault_spans(&History([1, 2, 3, 4, 5, 6, 8, 9].into_iter().zip(events).collect()))
         };
         let rows = |bands: Vec<FaultSpan>| -> Vec<(String, u64, u64, u64, usize)> {
             bands.into_iter().map(|b| (b.name, b.begin, b.end, b.recovered, b.row)).collect()
@@ -157,18 +148,15 @@ mod tests {
 
     #[test]
     fn member_state_follows_recent_reports_of_the_primary() {
-        let status_event = |ms: u64, member: u64, is_primary: bool, in_sync: &str| {
-            format!(
-                "{{:process :nemesis, :type :info, :f :seen, :time {}, :value {{:member {member}, :leads {is_primary}, :in-sync [{in_sync}]}}}}\n",
-                ms * 1_000_000
+        let reports =
+            [(0, 0, Some(0)), (100, 1, None), (200, 0, Some(0)), (5_000, 1, Some(1)), (5_100, 0, None)];
+        let events = reports.map(|(ms, member, primary): (u64, usize, _)| {
+            (
+                ms * 1_000_000,
+                Event::Status(Status { member, primary, in_sync: vec![member, 1], ..Status::default() }),
             )
-        };
-        let log = status_event(0, 0, true, "0 1")
-            + &status_event(100, 1, false, "")
-            + &status_event(200, 0, true, "0 1")
-            + &status_event(5_000, 1, true, "1")
-            + &status_event(5_100, 0, false, "");
-        let spans = state_spans(&parse(&log).expect("is read"), 2);
+        });
+        let spans = state_spans(&History(events.into()), 2);
         let ms: Vec<_> =
             spans.iter().map(|s| (s.member, s.from / 1_000_000, s.to / 1_000_000, s.state)).collect();
         assert_eq!(

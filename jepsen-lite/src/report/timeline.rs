@@ -3,9 +3,8 @@
 
 use super::spans::{self, FaultSpan, MemberState};
 use crate::checker::Findings;
-use crate::history::{Function, History, Operation, OperationOutcome, operations};
+use crate::history::{History, Process, Record};
 use crate::limits;
-use crate::linearizability::describe_event;
 use std::fmt::Write as _;
 
 /// Maximum number of drawn operations, which browsers can still display.
@@ -45,6 +44,10 @@ fn x(time: u64) -> f64 {
     time as f64 / 1e9 * SECOND_PX
 }
 
+fn number(record: &Record) -> u64 {
+    if let Process::Client(number) = record.process { number } else { 0 }
+}
+
 /// The vertical positions of the rows, pixels.
 struct Layout {
     fault_rows: usize,
@@ -53,17 +56,14 @@ struct Layout {
 }
 
 impl Layout {
-    fn of(history: &History, all: &[Operation], bands: &[FaultSpan]) -> Self {
-        let group = history.nemesis_events(&Function::Group).next();
-        let count_of = |what| {
-            let count = group.and_then(|(_, event)| event.value.int_at(what))?;
-            u64::try_from(count).ok().filter(|count| *count > 0)
-        };
-        let processes = || all.iter().map(|operation| operation.process.saturating_add(1)).max().unwrap_or(1);
+    fn of(history: &History, all: &[Record], bands: &[FaultSpan]) -> Self {
+        let config = history.group().map(|group| group.config).unwrap_or_default();
+        let processes = all.iter().map(|record| number(record).saturating_add(1)).max().unwrap_or(1);
+        let clients = if config.clients > 0 { config.clients as u64 } else { processes };
         Self {
             fault_rows: bands.iter().map(|band| band.row + 1).max().unwrap_or(0),
-            members: count_of("members").map_or(0, |count| count.min(limits::MEMBERS_MAX as u64) as usize),
-            clients: count_of("clients").unwrap_or_else(processes).min(limits::CLIENTS_MAX as u64),
+            members: config.members.min(limits::MEMBERS_MAX),
+            clients: clients.min(limits::CLIENTS_MAX as u64),
         }
     }
 
@@ -105,7 +105,7 @@ fn rect(page: &mut String, class: &str, (from, to): (u64, u64), (y, height): (us
 
 /// The page.
 pub(super) fn page(history: &History, findings: &Findings) -> String {
-    let all = operations(history).unwrap_or_default();
+    let all = spans::operations(history);
     let bands = spans::fault_spans(history);
     let layout = Layout::of(history, &all, &bands);
     let last = spans::history_end(history);
@@ -123,11 +123,11 @@ pub(super) fn page(history: &History, findings: &Findings) -> String {
     }
     let counterexample = findings.linearizability.counterexample.as_ref();
     for operation in all.iter().take(DRAWN_MAX) {
-        let bad = counterexample.is_some_and(|w| w.from == operation.called);
-        draw_operation(&mut page, history, operation, layout.client(operation.process), bad);
+        let bad = counterexample.is_some_and(|w| w.called == operation.called);
+        draw_operation(&mut page, history, operation, layout.client(number(operation)), bad);
     }
     if let Some(counterexample) = counterexample {
-        let (from, to) = (x(history.time(counterexample.from)), x(history.time(counterexample.to)));
+        let (from, to) = (x(history.time(counterexample.called)), x(history.time(counterexample.answered)));
         let y = layout.client(0) - 3;
         let _ = writeln!(
             page,
@@ -141,7 +141,7 @@ pub(super) fn page(history: &History, findings: &Findings) -> String {
     if all.len() > DRAWN_MAX {
         let _ = writeln!(page, "<p>{DRAWN_MAX} of {} operations are drawn.</p>", all.len());
     }
-    details(&mut page, history, findings);
+    counterexample.into_iter().for_each(|bad| details(&mut page, history, &all, bad));
     page
 }
 
@@ -188,45 +188,34 @@ fn summary(page: &mut String, findings: &Findings) {
     page.push_str("</table>\n");
 }
 
-fn draw_operation(page: &mut String, history: &History, operation: &Operation, y: usize, bad: bool) {
-    let from = history.time(operation.called);
-    let to = operation.returned.map_or_else(|| spans::history_end(history), |at| history.time(at));
-    let class = match operation.outcome {
-        _ if bad => "bad",
-        OperationOutcome::Ok => "ok",
-        OperationOutcome::Failed if operation.absent() => "ok",
-        OperationOutcome::Failed => "fail",
-        OperationOutcome::Unknown => "info",
-    };
-    let key = operation.key.as_deref().unwrap_or_default();
-    let error = operation.error.as_deref().unwrap_or_default();
-    let title = format!(
-        "{} {} {key} {} -> {} {error}",
-        operation.process,
-        operation.function.name(),
-        operation.arguments,
-        operation.output
-    );
+fn draw_operation(page: &mut String, history: &History, record: &Record, y: usize, bad: bool) {
+    let (from, to) = (history.time(record.called), history.time(record.ended.unwrap_or(usize::MAX)));
+    let class = if bad { "bad" } else { LEGEND[spans::outcome(&record.ending)].0 };
     let _ = writeln!(
         page,
         "<rect class=\"{class}\" x=\"{:.1}\" y=\"{y}\" width=\"{:.1}\" height=\"{}\"><title>{}</title></rect>",
         x(from),
         (x(to) - x(from)).max(1.0),
         ROW_PX - 3,
-        escaped(&title)
+        escaped(&record.to_string())
     );
 }
 
-/// The events of the failing key around the part that is not linearizable.
-fn details(page: &mut String, history: &History, findings: &Findings) {
-    let Some(counterexample) = &findings.linearizability.counterexample else { return };
+/// The calls with the failing name that overlap the one that fits into no order.
+fn details(page: &mut String, history: &History, all: &[Record], bad: &Record) {
     page.push_str("<h2>Operations that are not linearizable</h2><table>\n");
-    let events = history.events.iter().enumerate().take(counterexample.to + 1).skip(counterexample.from);
-    for (at, event) in events.filter(|(_, event)| event.key == counterexample.key) {
-        let mark = if at == counterexample.from || at == counterexample.to { "&#9654;" } else { "" };
-        let time = history.time(at) as f64 / 1e9;
-        let _ =
-            writeln!(page, "<tr><td>{mark}<td>{at}<td>{time:.4} s<td>{}", escaped(&describe_event(event)));
+    for record in all
+        .iter()
+        .filter(|one| one.name == bad.name && one.called < bad.answered && bad.called < one.answered)
+    {
+        let mark = if record.called == bad.called { "&#9654;" } else { "" };
+        let [from, to] = [record.called, record.answered].map(|at| history.time(at) as f64 / 1e9);
+        let _ = writeln!(
+            page,
+            "<tr><td>{mark}<td>{}<td>{from:.4} to {to:.4} s<td>{}",
+            record.called,
+            escaped(&record.to_string())
+        );
     }
     page.push_str("</table>\n");
 }
@@ -234,13 +223,14 @@ fn details(page: &mut String, history: &History, findings: &Findings) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::parse;
+    use crate::history::Event;
+    use crate::op::{Call, Ending, Op};
 
     #[test]
     fn timeline_marks_the_failure_and_escapes_text() {
-        let log = "{:process 0, :type :invoke, :f :put, :key \"<a>\", :value \"1\"}\n{:process 0, :type :ok, :f :put, :key \"<a>\", :value \"1\"}\n\
-                   {:process 1, :type :invoke, :f :get, :key \"<a>\", :value nil}\n{:process 1, :type :ok, :f :get, :key \"<a>\", :value \"2\"}\n";
-        let history = parse(log).expect("is read");
+        let (process, find) = (Process::Client(0), Call::new(Op::Find, "<a>", None));
+        let history =
+            History::from_iter([Event::Call(process, find), Event::End(process, Ending::Keys(vec![1]))]);
         let findings = crate::checker::check_all(&history, 1000).expect("is checked");
         let page = page(&history, &findings);
         assert!(page.contains("class=\"window\"") && page.contains("class=\"bad\""), "{page}");

@@ -1,10 +1,8 @@
 //! Virtual addresses in the simulation: the kernels of the members' machines, and the neighbour cache of the clients.
 //! As on a real machine, an address outlives a killed or stopped process until its timer ends.
 
-use super::recorder::Recorder;
 use super::shared::{MachineIndex, lock};
-use crate::edn::Value;
-use crate::history::{Event, Function};
+use crate::history::{Event, Recorder};
 use keyraft_core::clock::{BootTime, MemberClock};
 use keyraft_core::domain::VirtualAddress;
 use keyraft_engine::addresses::AddressHost;
@@ -52,9 +50,7 @@ impl Segment {
         for (ip, address) in lock(&self.0).iter_mut() {
             let holders: Vec<_> = address.held.keys().copied().filter(|at| address.is_held_by(*at)).collect();
             if holders != address.recorded_holders {
-                let members = Value::numbers(holders.iter().map(|machine| *machine as i64));
-                let value = Value::map([("address", Value::Text(ip.to_string())), ("members", members)]);
-                recorder.record(Event::nemesis(Function::AddressHolders, value));
+                recorder.record(Event::AddressHolders { address: ip.to_string(), members: holders.clone() });
                 address.recorded_holders = holders;
             }
         }

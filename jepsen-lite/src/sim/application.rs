@@ -2,8 +2,9 @@
 
 use super::network_io::NetworkIo;
 use super::shared::lock;
-use crate::observations::read_register;
-use crate::workload::{Call, CallResult, Outcome, join_id, value_of};
+use crate::observations::{compare_and_set, compared, read_register};
+use crate::op::{Call, Ending, Op};
+use crate::workload::{is_imported, join_id, read_id, value_of};
 use cryptoki_sys::{
     CKK_AES, CKM_AES_ECB, CKM_AES_KEY_GEN, CKR_ACTION_PROHIBITED, CKR_FUNCTION_REJECTED,
     CKR_KEY_HANDLE_INVALID, CKR_OBJECT_HANDLE_INVALID, CKR_USER_NOT_LOGGED_IN,
@@ -17,8 +18,8 @@ use keyraft_core::domain::{
     UseKind,
 };
 use keyraft_protocol::{
-    Answer, ApiResult, Change, ClientRequest, CompareAndSet, CreateMethod, CreatedObject, KeyRef,
-    Persistence, Role, Sealed, SecretBytes, SlotCall, SlotRequest,
+    Answer, ApiResult, Change, ClientRequest, CreateMethod, CreatedObject, KeyRef, Persistence, Role, Sealed,
+    SecretBytes, SlotCall, SlotRequest,
 };
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -38,8 +39,8 @@ pub type SessionObjects = Arc<Mutex<SessionObjectTable>>;
 /// The session objects, and the last number.
 #[derive(Debug, Default)]
 pub struct SessionObjectTable {
-    all: BTreeMap<i64, (SessionObjectId, Sealed)>,
-    last: i64,
+    all: BTreeMap<u64, (SessionObjectId, Sealed)>,
+    last: u64,
 }
 
 /// An application.
@@ -85,32 +86,51 @@ impl Application {
         result.is_ok() && self.session.ticket().is_some()
     }
 
-    /// Executes a call of the workload.
-    pub async fn execute(&self, call: &Call) -> Outcome {
-        let result = match call {
-            Call::Create { label, tag } => self.create(label, tag, call.imports()).await,
-            Call::Find { label } => self.find(label).await,
-            Call::Use { key, .. } => {
-                let used = self.encrypt(KeyRef::Object(object(*key))).await;
-                used.map(|_| CallResult::Done)
+    /// Executes a call of the workload. A failed change may have been executed, unless the error excludes that.
+    pub async fn execute(&self, call: &Call) -> Ending {
+        self.try_execute(call).await.unwrap_or_else(|error| {
+            match if let GroupCallError::Failed(failure) = &error { failure.ckr() } else { 0 } {
+                CKR_KEY_HANDLE_INVALID | CKR_OBJECT_HANDLE_INVALID => Ending::Absent,
+                CKR_FUNCTION_REJECTED | CKR_USER_NOT_LOGGED_IN | CKR_ACTION_PROHIBITED => {
+                    Ending::Failed(error.to_string())
+                }
+                _ => Ending::Unknown(error.to_string()),
             }
-            Call::ReadAttribute { key, .. } => self.read_id(*key).await,
-            Call::Set { key, tag, value, .. } => self.write_id(*key, tag, value).await,
-            Call::Write { key, tag, value } => self.write_id(*key, tag, &value.to_string()).await,
-            Call::Delete { key, .. } => {
-                let object = object(*key);
-                self.change(|change| SlotRequest::Destroy { change, object }).await.map(|_| CallResult::Done)
+        })
+    }
+
+    async fn try_execute(&self, call: &Call) -> RequestResult<Ending> {
+        let object = ObjectId(call.key.unwrap_or(0));
+        match call.op {
+            Op::Create => self.create(&call.name, &call.tag).await,
+            Op::Find => self.find(&call.name).await,
+            Op::Use => self.encrypt(KeyRef::Object(object)).await.map(|_| Ending::Done),
+            Op::Read => Ok(read_id(
+                self.request(SlotRequest::Read(object), CallClass::Search).await?.record()?.bytes(A::ID),
+            )),
+            Op::Set => self.write_id(object, &call.tag, &call.text).await,
+            Op::Delete => {
+                self.change(|change| SlotRequest::Destroy { change, object }).await.map(|_| Ending::Done)
             }
-            Call::Read { key } => return read_register(&self.group_client, *key).await,
-            Call::Cas { key, tag, from, to } => return self.compare_and_set(*key, tag, *from, *to).await,
-            Call::SessionCreate { .. } => self.create_session_key().await,
-            Call::SessionUse { key, .. } => return self.use_session_key(*key).await,
-            Call::SessionEnd { key, .. } => {
-                lock(&self.objects).all.remove(key);
-                Ok(CallResult::Done)
+            Op::ReadRegister => Ok(read_register(&self.group_client, object.0).await),
+            Op::WriteRegister(number) => self.write_id(object, &call.tag, &number.to_string()).await,
+            Op::CompareAndSet(from, to) => {
+                let open = match self.session.open_change(self).await {
+                    Ok(open) => open,
+                    // No request was sent yet.
+                    Err(error) => return Ok(Ending::Failed(error.to_string())),
+                };
+                let request = compare_and_set(call, from, to, open.change);
+                self.group_client.call(request, CallClass::Slow).await.answer.map(compared)
             }
-        };
-        to_outcome(result)
+            Op::SessionCreate => self.create_session_key().await,
+            Op::SessionUse => self.use_session_key(object.0).await,
+            Op::SessionEnd => {
+                lock(&self.objects).all.remove(&object.0);
+                Ok(Ending::Done)
+            }
+            op => Ok(Ending::Failed(format!("an application makes no {op:?}"))),
+        }
     }
 
     async fn request(&self, request: SlotRequest, class: CallClass) -> RequestResult<Reply> {
@@ -121,7 +141,7 @@ impl Application {
         self.session.change(self, |change| Ok(request(change))).await
     }
 
-    async fn create(&self, label: &str, tag: &str, imported: bool) -> RequestResult<CallResult> {
+    async fn create(&self, label: &str, tag: &str) -> RequestResult<Ending> {
         let mut template = Attributes::from([
             (A::TOKEN, V::Bool(true)),
             (A::ENCRYPT, V::Bool(true)),
@@ -129,7 +149,7 @@ impl Application {
             (A::LABEL, V::Bytes(label.as_bytes().to_vec())),
             (A::ID, V::Bytes(join_id(tag, "").into_bytes())),
         ]);
-        let by = if imported {
+        let by = if is_imported(tag) {
             let value = value_of(self.seed, tag).to_vec();
             template.extend([
                 (A::CLASS, V::Number(ObjectClass::SecretKey.number())),
@@ -143,7 +163,7 @@ impl Application {
             CreateMethod::Generate { mechanism: Mechanism::plain(CKM_AES_KEY_GEN), template }
         };
         match self.create_object(Persistence::Replicated, by).await?.key {
-            KeyRef::Object(id) => Ok(CallResult::Key(number(id))),
+            KeyRef::Object(id) => Ok(Ending::Keys(vec![id.0])),
             KeyRef::Session { .. } => Err(UnexpectedAnswer.into()),
         }
     }
@@ -153,7 +173,7 @@ impl Application {
         Ok(self.change(request).await?.created()?.pop().ok_or(UnexpectedAnswer)?)
     }
 
-    async fn find(&self, label: &str) -> RequestResult<CallResult> {
+    async fn find(&self, label: &str) -> RequestResult<Ending> {
         let template = Attributes::from([(A::LABEL, V::Bytes(label.as_bytes().to_vec()))]);
         let (mut found, mut after) = (Vec::new(), None);
         loop {
@@ -163,27 +183,22 @@ impl Application {
                 page = self.session.confirm_absence(self, &template, page).boxed().await?;
             }
             let Found { objects, more, .. } = page;
-            found.extend(objects.iter().copied().map(number));
+            found.extend(objects.iter().map(|object| object.0));
             after = objects.last().copied();
             if !more || after.is_none() {
-                return Ok(CallResult::Keys(found));
+                return Ok(Ending::Keys(found));
             }
         }
     }
 
-    async fn read_id(&self, key: i64) -> RequestResult<CallResult> {
-        let record = self.request(SlotRequest::Read(object(key)), CallClass::Search).await?.record()?;
-        Ok(CallResult::Id(String::from_utf8_lossy(record.bytes(A::ID)).into_owned()))
-    }
-
-    async fn write_id(&self, key: i64, tag: &str, value: &str) -> RequestResult<CallResult> {
+    async fn write_id(&self, object: ObjectId, tag: &str, value: &str) -> RequestResult<Ending> {
         let id = join_id(tag, value).into_bytes();
         let request = |change| SlotRequest::SetAttributes {
             change,
-            key: KeyRef::Object(object(key)),
+            key: KeyRef::Object(object),
             attributes: Attributes::from([(A::ID, V::Bytes(id.clone()))]),
         };
-        self.change(request).await.map(|_| CallResult::Done)
+        self.change(request).await.map(|_| Ending::Done)
     }
 
     async fn encrypt(&self, key: KeyRef) -> RequestResult<Reply> {
@@ -196,31 +211,7 @@ impl Application {
         self.request(request, CallClass::Quick).await
     }
 
-    async fn compare_and_set(&self, key: i64, tag: &str, from: i64, to: i64) -> Outcome {
-        let open = match self.session.open_change(self).await {
-            Ok(open) => open,
-            // No request was sent yet.
-            Err(error) => return Outcome::NotExecuted(error.to_string()),
-        };
-        let id = |value: i64| V::Bytes(join_id(tag, &value.to_string()).into_bytes());
-        let request = ClientRequest::CompareAndSet(Box::new(CompareAndSet {
-            request: open.change.request,
-            watermark: open.change.watermark,
-            object: object(key),
-            attribute: A::ID,
-            expected: Some(id(from)),
-            value: id(to),
-            time_left_ms: 0,
-        }));
-        match self.group_client.call(request, CallClass::Slow).await.answer {
-            Ok(Answer::ComparedAndSet(true)) => Outcome::Done(CallResult::Done),
-            Ok(Answer::ComparedAndSet(false)) => Outcome::CompareFailed,
-            Ok(_) => to_outcome(Err(UnexpectedAnswer.into())),
-            Err(error) => to_outcome(Err(error)),
-        }
-    }
-
-    async fn create_session_key(&self) -> RequestResult<CallResult> {
+    async fn create_session_key(&self) -> RequestResult<Ending> {
         let template = Attributes::from([
             (A::TOKEN, V::Bool(false)),
             (A::VALUE_LEN, V::Number(KEY_BYTES)),
@@ -233,15 +224,15 @@ impl Application {
                 session_objects.last += 1;
                 let number = session_objects.last;
                 session_objects.all.insert(number, (name, *sealed));
-                Ok(CallResult::Key(number))
+                Ok(Ending::Keys(vec![number]))
             }
             _ => Err(UnexpectedAnswer.into()),
         }
     }
 
-    async fn use_session_key(&self, key: i64) -> Outcome {
+    async fn use_session_key(&self, key: u64) -> RequestResult<Ending> {
         let Some((name, sealed)) = lock(&self.objects).all.get(&key).cloned() else {
-            return Outcome::Absent;
+            return Ok(Ending::Absent);
         };
         let mut used = self.encrypt(KeyRef::Session { name, sealed: None }).await;
         let mut sealed = Box::new(sealed);
@@ -261,30 +252,6 @@ impl Application {
         {
             used = Err(GroupCallError::Unreachable);
         }
-        to_outcome(used.map(|_| CallResult::Done))
-    }
-}
-
-fn object(key: i64) -> ObjectId {
-    ObjectId(u64::try_from(key).unwrap_or(0))
-}
-
-fn number(object: ObjectId) -> i64 {
-    i64::try_from(object.0).unwrap_or(i64::MAX)
-}
-
-/// The result of a call. A failed change may have been executed, unless the error excludes that.
-fn to_outcome(outcome: RequestResult<CallResult>) -> Outcome {
-    let error = match outcome {
-        Ok(result) => return Outcome::Done(result),
-        Err(error) => error,
-    };
-    let number = if let GroupCallError::Failed(failure) = &error { failure.ckr() } else { 0 };
-    match number {
-        CKR_KEY_HANDLE_INVALID | CKR_OBJECT_HANDLE_INVALID => Outcome::Absent,
-        CKR_FUNCTION_REJECTED | CKR_USER_NOT_LOGGED_IN | CKR_ACTION_PROHIBITED => {
-            Outcome::NotExecuted(error.to_string())
-        }
-        _ => Outcome::Unknown(error.to_string()),
+        used.map(|_| Ending::Done)
     }
 }

@@ -5,14 +5,13 @@ use super::access::ClientConfig;
 use super::application::{Application, PIN, SessionObjects};
 use super::host_configs;
 use super::network::Network;
-use super::recorder::Recorder;
-use super::shared::lock;
-use super::tenant_sockets::TenantSockets;
+use crate::history::{Event, Recorder, lock};
 use crate::limits;
 use crate::observations::KeyEvent;
-use crate::tenants::{TenantKeys, TenantWorker, WORKERS};
-use crate::values::{self, ValueWorker};
-use crate::workload::{Call, Client, KnownKeys, WorkloadConfig};
+use crate::op::{Call, WorkloadConfig};
+use crate::workload::tenants::{TenantKeys, TenantWorker, WORKERS};
+use crate::workload::values::{self, ValueWorker};
+use crate::workload::{Client, KnownKeys};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -74,8 +73,10 @@ impl Clients {
 
     /// The task of one of them.
     pub async fn run_tenant_worker(self: Arc<Self>, network: Network, index: usize) {
-        let sockets = TenantSockets(network, |event| self.recorder.record(event));
-        TenantWorker::new(sockets, &self.config, index).run(&self.tenant_keys, || self.are_running()).await;
+        let record = |event| self.recorder.record(event);
+        TenantWorker::new(network, record, &self.config, index)
+            .run(&self.tenant_keys, || self.are_running())
+            .await;
         self.ended.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -115,26 +116,25 @@ impl Clients {
                 break;
             }
             let call = client.next(&mut lock(&self.known_keys));
-            self.recorder.record(client.call_event(&call));
-            let outcome = application.execute(&call).await;
-            let event = client.end_event(&call, &outcome, &mut lock(&self.known_keys));
-            let key_event = KeyEvent::of(&event);
-            self.recorder.record(event);
+            self.recorder.record(Event::Call(client.process(), call.clone()));
+            let ending = application.execute(&call).await;
+            let key_event = KeyEvent::of(&call, &ending);
+            self.recorder.record(client.end(&call, ending, &mut lock(&self.known_keys)));
             for (sender, key_event) in self.key_events.iter().zip(key_event.into_iter().cycle()) {
                 // There is no receiver at the end of the run.
                 let _ = sender.send(key_event);
             }
             let followed = host_configs::revision_of(application.group_client());
             if std::mem::replace(&mut revision, followed) != followed {
-                self.recorder.record(host_configs::followed_event(index, followed));
+                self.recorder.record(Event::HostConfigFollowed { client: index, revision: followed });
             }
         }
         if config.has_host_config() {
             tokio::time::sleep(LAST_CHANGE).await;
             // The answer to a search includes all acknowledged changes.
-            application.execute(&Call::Find { label: String::new() }).await;
+            application.execute(&Call::default()).await;
             let followed = host_configs::revision_of(application.group_client());
-            self.recorder.record(host_configs::followed_event(index, followed));
+            self.recorder.record(Event::HostConfigFollowed { client: index, revision: followed });
         }
         self.ended.fetch_add(1, Ordering::Relaxed);
     }

@@ -4,13 +4,13 @@
 use super::machine::{MemberCommand, PANICKED, SYNC};
 use super::network::LinkFault;
 use super::probes::{self, GroupObserver};
-use super::recorder::Recorder;
 use super::simulation::Simulation;
 use super::{copies, fault_schedule};
+use crate::history::{Event, Recorder};
+use crate::limits;
 use crate::nemesis::ceremonies::CeremonyOperator;
-use crate::nemesis::{AppliedFault, Fault, ScheduledFault, choose_targets, events};
+use crate::nemesis::{AppliedFault, Fault, ScheduledFault, choose_targets};
 use crate::rng::Rng;
-use crate::{limits, observations};
 use keyraft_core::domain::{MemberId, ServingRole};
 use keyraft_engine::raft::model_disk::DiskFault;
 use keyraft_protocol::{Answer, CeremonyAnswer, ClientRequest, FailureKind};
@@ -88,7 +88,11 @@ impl FaultInjector<'_> {
             if is_start {
                 if let Some(operator) = &mut self.operator {
                     let lead = operator.take_random_steps(self.simulation);
-                    operator.events.drain(..).for_each(|event| self.recorder.record(event));
+                    operator
+                        .steps
+                        .drain(..)
+                        .map(Event::Ceremony)
+                        .for_each(|event| self.recorder.record(event));
                     self.wait(lead)?;
                     // The steps must not shorten the fault.
                     start += self.simulation.now().saturating_sub(at);
@@ -113,7 +117,7 @@ impl FaultInjector<'_> {
             let may_force_exit =
                 |(fault, affected): &(Fault, usize)| *affected == member && fault.may_force_exit();
             let excused = !why.starts_with(PANICKED) && self.recent_faults.iter().any(may_force_exit);
-            self.recorder.record(observations::exit_event(member, why, excused));
+            self.recorder.record(Event::Exit { member, why, excused });
         }
     }
 
@@ -129,7 +133,7 @@ impl FaultInjector<'_> {
         self.recent_faults.extend(applied.members.iter().map(|member| (scheduled.fault, *member)));
         self.active.push((scheduled, applied.clone()));
         let active: Vec<AppliedFault> = self.active.iter().map(|(_, applied)| applied.clone()).collect();
-        self.recorder.record(events::fault_started(scheduled, &applied, &active, count));
+        self.recorder.record(Event::fault_started(scheduled, &applied, &active, count));
         for member in applied.members.iter().copied() {
             self.inject(scheduled.fault, member)?;
         }
@@ -170,7 +174,7 @@ impl FaultInjector<'_> {
         self.recover_token()?;
         let Some(operator) = &mut self.operator else { return Ok(()) };
         let finished = operator.finish(self.simulation);
-        operator.events.drain(..).for_each(|event| self.recorder.record(event));
+        operator.steps.drain(..).map(Event::Ceremony).for_each(|event| self.recorder.record(event));
         finished.map(drop)
     }
 
@@ -280,7 +284,7 @@ impl FaultInjector<'_> {
         }
         self.update_links();
         let others: Vec<AppliedFault> = self.active.iter().map(|(_, applied)| applied.clone()).collect();
-        self.recorder.record(events::fault_ended(scheduled, &others, self.simulation.machines.len()));
+        self.recorder.record(Event::fault_ended(scheduled, &others, self.simulation.machines.len()));
         Ok(())
     }
 
@@ -470,7 +474,7 @@ impl FaultInjector<'_> {
             (in_time, why) = (false, Some(failure));
         }
         let took = self.simulation.now().saturating_sub(began);
-        self.recorder.record(events::recovery_result(took, (!in_time).then(|| why.unwrap_or_default())));
+        self.recorder.record(Event::Recovery { took, failure: (!in_time).then(|| why.unwrap_or_default()) });
         self.recent_faults.clear();
         Ok(in_time)
     }

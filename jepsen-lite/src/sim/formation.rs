@@ -1,10 +1,11 @@
 //! Machines that form their group themselves, during faults and the loss of disks.
 
+use super::entropy;
 use super::faults::FaultInjector;
 use super::machine::PANICKED;
 use super::probes::GroupObserver;
-use super::recorder::Recorder;
 use super::simulation::Simulation;
+use crate::history::Recorder;
 use crate::nemesis::Fault;
 use crate::rng::Rng;
 use std::time::Duration;
@@ -21,7 +22,7 @@ pub fn faults_of_peers() -> Vec<Fault> {
 /// # Errors
 /// A process has panicked, or the simulation itself fails.
 pub fn run_fault_round(simulation: &mut Simulation, faults: &[Fault], seed: u64) -> Result<bool, String> {
-    let (observer, recorder) = (GroupObserver::default(), Recorder::new());
+    let (observer, recorder) = (GroupObserver::default(), Recorder::new(entropy::elapsed));
     let until = simulation.now() + Duration::from_millis(1);
     let has_recovered =
         FaultInjector::new(simulation, &observer, &recorder, faults, Rng::new(seed), None).run(until)?;

@@ -3,9 +3,7 @@
 
 use super::network::Network;
 use super::network_io::NetworkIo;
-use super::recorder::Recorder;
-use crate::edn::Value;
-use crate::history::{Event, Function};
+use crate::history::{Event, Recorder};
 use crate::rng::Rng;
 use keyraft_client::failover::GroupClient;
 use keyraft_client::health::DEAD_AFTER;
@@ -43,8 +41,7 @@ pub async fn keep_changing(
     for revision in (1..=u16::MAX - FIRST_PORT).take_while(|_| is_running()) {
         // A change fails without a quorum, or if it names a member that was just removed.
         if operator.manage(put(random_config(network, members, revision, &mut rng))).await.is_ok() {
-            let value = Value::map([("revision", Value::Int(revision.into()))]);
-            recorder.record(Event::nemesis(Function::HostConfigChanged, value));
+            recorder.record(Event::HostConfigChanged(revision));
         }
         tokio::time::sleep(Duration::from_millis(rng.below(PAUSE_MAX_MS))).await;
     }
@@ -54,13 +51,6 @@ pub async fn keep_changing(
 pub fn revision_of(client: &GroupClient<NetworkIo>) -> u16 {
     let revision = |server: &str| server.rsplit_once(':')?.1.parse::<u16>().ok()?.checked_sub(FIRST_PORT);
     client.io().servers().find_map(revision).unwrap_or(0)
-}
-
-/// The event for a client that follows a revision.
-pub fn followed_event(client: usize, revision: u16) -> Event {
-    let value =
-        Value::map([("client", Value::Int(client as i64)), ("revision", Value::Int(revision.into()))]);
-    Event::nemesis(Function::HostConfigFollowed, value)
 }
 
 fn random_config(network: &Network, members: usize, revision: u16, rng: &mut Rng) -> HostConfig {

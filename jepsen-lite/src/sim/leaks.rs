@@ -6,8 +6,7 @@
 //! on the seed.
 
 use super::shared::{MachineIndex, OUTSIDE, lock};
-use crate::edn::Value;
-use crate::history::{Event, Function};
+use crate::history::Event;
 use crate::leaks::{contains_mark, search_files};
 use crate::limits;
 use crate::workload::MARK_BYTES;
@@ -27,8 +26,8 @@ pub struct PlaintextSearch {
 
 #[derive(Debug, Default)]
 struct SearchState {
-    writes: i64,
-    messages: i64,
+    writes: usize,
+    messages: usize,
     /// The first [`limits::LEAKS_MAX`] plaintext keys.
     leaks: Vec<String>,
 }
@@ -83,13 +82,8 @@ impl PlaintextSearch {
         let shown = files.leaks.iter().map(|path| path.strip_prefix(folders).unwrap_or(path));
         let mut shown: Vec<String> = shown.map(|path| path.display().to_string()).collect();
         shown.sort();
-        let leaks = state.leaks.iter().cloned().chain(shown).map(Value::Text).collect();
-        let value = Value::map([
-            ("disk-pieces", Value::Int(state.writes)),
-            ("wire-pieces", Value::Int(state.messages)),
-            ("leaks", Value::List(leaks)),
-        ]);
-        Ok(Event::nemesis(Function::InClear, value))
+        let leaks = state.leaks.iter().cloned().chain(shown).collect();
+        Ok(Event::InClear { disk: state.writes, wire: state.messages, leaks })
     }
 }
 
@@ -129,9 +123,8 @@ mod tests {
         let inner = dir.path().join("m0-0");
         std::fs::create_dir_all(&inner).expect("creates directories");
         std::fs::write(inner.join("identity"), value_of(7, "v2.2")).expect("writes");
-        let result = search.finish(dir.path()).expect("is read").value;
-        let all = result.get("leaks").and_then(Value::list).expect("has a list");
-        all.iter().filter_map(Value::text).map(str::to_string).collect()
+        let Ok(Event::InClear { leaks, .. }) = search.finish(dir.path()) else { panic!("has no result") };
+        leaks
     }
 
     #[test]

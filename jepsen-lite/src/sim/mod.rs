@@ -42,7 +42,6 @@ mod application; // an application that uses the virtual slot
 mod ceremonies; // the requests of ceremonies
 mod clients; // the clients of the workload
 mod copies; // copies of running members
-mod counts; // numbers that are added for many seeds
 pub mod entropy; // replaces random numbers and the time
 mod fault_schedule; // the schedule of faults
 mod faults; // starts and ends faults
@@ -58,19 +57,16 @@ mod network; // delivers requests between machines
 mod network_io; // the failover over the simulated network
 mod peers; // replaces TLS connections
 mod probes; // observes the members
-mod recorder; // records the history
 mod run; // one seed
 mod seeds; // many seeds
 mod shared; // what all parts use
 mod simulation; // all machines and their time
-mod tenant_sockets; // connects the workers in tenants
-mod tokens; // inspects the members' tokens
 mod watchdog; // the timeout of a simulating process
 mod year; // the availability during a year
 
 pub use access::Access;
 pub use life_site::SimulatedSite;
-pub use run::{BY_VALUE, Options, commits_by_fault, simulate, value_write_under};
+pub use run::{Options, simulate};
 pub use seeds::{Plan, SeedRange, SeedResult, SeedTotals, simulate_and_check, simulate_seeds};
 pub use watchdog::Watchdog;
 pub use year::{Availability, Incident, YearOptions, simulate_year};
@@ -88,7 +84,6 @@ pub mod parts {
     pub use super::network_io::NetworkIo;
     pub use super::peers::SimJoinConnector;
     pub use super::probes::record_final_state;
-    pub use super::recorder::Recorder;
     pub use super::run::{form_with, in_simulation, wait_healthy};
     pub use super::shared::{OUTSIDE, lock};
     pub use super::simulation::Simulation;

@@ -2,62 +2,21 @@
 //! and the state of each at the end. The events are the same as for real members.
 
 use super::network::Network;
-use super::recorder::Recorder;
-use super::shared::lock;
-use super::simulation::{Simulation, send_operator_request};
-use super::tenant_sockets::TenantSockets;
-use super::tokens;
-use crate::history::{Event, Function};
+use super::simulation::Simulation;
+use crate::environment::Socket;
+use crate::history::{Event, Recorder, lock};
 use crate::limits;
-use crate::nemesis::events;
-use crate::observations::{self, KeyEvent, KeyUseResult, ProbeQueue, RecoveryCriteria, objects_at};
-use crate::tenants::{TenantWorker, WORKERS};
-use crate::workload::WorkloadConfig;
-use keyraft_client::objects::{ObjectClient, SendRequest};
+use crate::observations::{self, KeyEvent, Observed, ProbeQueue, RETRY_PAUSE, RecoveryCriteria};
+use crate::op::WorkloadConfig;
+use crate::workload::tenants::{TenantWorker, WORKERS};
 use keyraft_core::domain::LogIndex;
-use keyraft_protocol::{Answer, ApiError, ClientRequest, GroupStatus, ObjectRow, typed};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use tokio::sync::mpsc;
-
-/// Pause between two attempts at the end.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The observed state of the group.
 #[derive(Debug, Default)]
 pub struct GroupObserver {
     primary: Mutex<Option<usize>>,
-}
-
-async fn status(network: &Network, index: usize, limit: Duration) -> Result<GroupStatus, ApiError> {
-    let status = typed::status();
-    (status.read)(send_operator_request(network.clone(), index, status.request, limit).await?)
-}
-
-/// Requests of an operator at one member, each with this limit.
-struct Operator {
-    network: Network,
-    index: usize,
-    limit: Duration,
-}
-
-impl SendRequest for Operator {
-    async fn send(&self, request: ClientRequest) -> Result<Answer, ApiError> {
-        send_operator_request(self.network.clone(), self.index, request, self.limit).await
-    }
-}
-
-/// The objects of the group, as one member has them.
-fn objects(network: &Network, index: usize, limit: Duration) -> Result<ObjectClient<Operator>, String> {
-    let member = network.member_at(index).ok_or("no member is reachable")?;
-    Ok(objects_at(Operator { network: network.clone(), index, limit }, member))
-}
-
-async fn use_key(network: &Network, index: usize, object: i64, limit: Duration) -> KeyUseResult {
-    match objects(network, index, limit) {
-        Ok(objects) => KeyUseResult::of(&objects, object).await,
-        Err(why) => KeyUseResult::NoAnswer(why),
-    }
 }
 
 impl GroupObserver {
@@ -72,16 +31,16 @@ impl GroupObserver {
         network: Network,
         recorder: Arc<Recorder>,
         index: usize,
-        disk: SnapshotCheck,
+        has_snapshot: impl Fn() -> bool,
     ) {
         loop {
             tokio::time::sleep(limits::OBSERVATION_INTERVAL).await;
-            if let Ok(status) = status(&network, index, limits::OBSERVATION_TIMEOUT).await {
+            if let Ok(status) = Socket(&network, index, limits::OBSERVATION_TIMEOUT).status().await {
                 let machine_of = |member| network.machine_of(member);
                 if let Some(primary) = status.primary.and_then(machine_of) {
                     *lock(&self.primary) = Some(primary);
                 }
-                recorder.record(observations::status_event(index, &status, disk(), machine_of));
+                recorder.record(observations::status_event(index, &status, has_snapshot(), machine_of));
             }
         }
     }
@@ -107,27 +66,12 @@ impl GroupObserver {
                 Some(first) => queue.next(std::iter::once(first).chain(more)),
                 None => queue.next(std::iter::empty()),
             };
-            for (function, object) in next {
-                probe_key(&network, &recorder, index, function, object).await;
+            for cause in next {
+                recorder
+                    .record(Observed(&network, index, |index| network.member_at(index)).probe(cause).await);
             }
         }
     }
-}
-
-async fn probe_key(network: &Network, recorder: &Recorder, index: usize, function: Function, object: i64) {
-    let before = is_in_sync(network, index).await;
-    let used = use_key(network, index, object, limits::OBSERVATION_TIMEOUT).await;
-    let after = is_in_sync(network, index).await;
-    recorder.record(observations::probe_event(function, index, object, (before, &used, after)));
-}
-
-/// Returns whether a machine has written a snapshot since the beginning of the run.
-pub type SnapshotCheck = Box<dyn Fn() -> bool + Send>;
-
-async fn is_in_sync(network: &Network, index: usize) -> bool {
-    let Some(member) = network.member_at(index) else { return false };
-    let status = status(network, index, limits::OBSERVATION_TIMEOUT).await;
-    status.is_ok_and(|status| observations::is_in_sync(&status, member))
 }
 
 /// The highest applied index, if every member reports that all are in sync, no object is pending and there is
@@ -146,7 +90,7 @@ pub fn check_recovered(simulation: &mut Simulation) -> Result<Result<LogIndex, S
     for index in (0..count).chain(0..count) {
         let network = simulation.network.clone();
         let reply = simulation.run_task(
-            async move { status(&network, index, limits::OBSERVATION_TIMEOUT).await },
+            async move { Socket(&network, index, limits::OBSERVATION_TIMEOUT).status().await },
             limits::OBSERVATION_TIMEOUT * 2,
         )?;
         let status = match reply {
@@ -197,62 +141,38 @@ pub fn record_final_state(
             continue;
         }
         let events = Arc::new(Mutex::new(Vec::new()));
-        let task = list_and_use_keys(simulation.network.clone(), simulation.machines.len(), events.clone());
+        let (network, members) = (simulation.network.clone(), simulation.machines.len());
+        let record = |events: Arc<Mutex<Vec<Event>>>| move |event: Event| lock(&events).push(event);
+        let record_key = record(events.clone());
+        let task = async move {
+            for index in 0..members {
+                Observed(&network, index, |index| network.member_at(index))
+                    .list_and_use_keys(&record_key, || true)
+                    .await;
+            }
+        };
         // The checkers report what is missing after the timeout.
         simulation.run_task(task, limits::FINAL_OBSERVATION_TIMEOUT * 10)?;
         if let Some(config) = &tenants {
-            let events = events.clone();
-            let sockets = TenantSockets(simulation.network.clone(), move |event| lock(&events).push(event));
-            let task = TenantWorker::new(sockets, config, WORKERS).record_final_state(|| true);
+            let worker =
+                TenantWorker::new(simulation.network.clone(), record(events.clone()), config, WORKERS);
+            let task = worker.record_final_state(|| true);
             simulation.run_task(task, limits::FINAL_OBSERVATION_TIMEOUT * 10)?;
         }
-        let token_events = tokens::token_keys(&simulation.machines);
+        lock(&events).extend(simulation.machines.iter().map(|machine| Event::TokenKeys {
+            member: machine.index,
+            keys: machine.token.copies().into_iter().map(|key| key.0).collect(),
+            strangers: machine.token.unknown_objects(),
+        }));
         let change = observations::change_between(before, check_equal_index(simulation)?);
         if change.is_some() && !is_last {
             continue;
         }
-        std::mem::take(&mut *lock(&events))
-            .into_iter()
-            .chain(token_events)
-            .for_each(|event| recorder.record(event));
+        std::mem::take(&mut *lock(&events)).into_iter().for_each(|event| recorder.record(event));
         if change.is_some() {
-            recorder.record(events::recovery_result(simulation.now().saturating_sub(began), change));
+            recorder
+                .record(Event::Recovery { took: simulation.now().saturating_sub(began), failure: change });
         }
         return Ok(());
-    }
-}
-
-/// The list of keys of every member, and a use of each key, which are added to `events`. A member that does
-/// not answer has no entry, which the checkers report.
-async fn list_and_use_keys(network: Network, members: usize, events: Arc<Mutex<Vec<Event>>>) {
-    for index in 0..members {
-        let Some(rows) = retry(|| list(&network, index)).await else { continue };
-        lock(&events).push(observations::list_event(index, &rows));
-        for row in &rows {
-            let object = i64::try_from(row.object.0).unwrap_or(i64::MAX);
-            let output = retry(|| async {
-                use_key(&network, index, object, limits::OBSERVATION_TIMEOUT * 5).await.into_output()
-            });
-            // If a key cannot be used, there is no output, which the checker reports.
-            let Some(output) = output.await else { continue };
-            lock(&events).push(observations::output_event(index, object, &output));
-        }
-    }
-}
-
-async fn list(network: &Network, index: usize) -> Result<Vec<ObjectRow>, String> {
-    let objects = objects(network, index, limits::OBSERVATION_TIMEOUT * 5)?;
-    observations::list_keys(&objects).await
-}
-
-/// Retries until [`limits::FINAL_OBSERVATION_TIMEOUT`] has passed.
-async fn retry<T, F: Future<Output = Result<T, String>>>(mut request: impl FnMut() -> F) -> Option<T> {
-    let end = tokio::time::Instant::now() + limits::FINAL_OBSERVATION_TIMEOUT;
-    loop {
-        match request().await {
-            Ok(answer) => return Some(answer),
-            Err(_) if tokio::time::Instant::now() >= end => return None,
-            Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
-        }
     }
 }

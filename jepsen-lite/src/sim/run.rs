@@ -7,29 +7,22 @@ use super::clients::Clients;
 use super::faults::FaultInjector;
 use super::leaks::PlaintextSearch;
 use super::probes::{self, GroupObserver};
-use super::recorder::Recorder;
 use super::simulation::Simulation;
-use super::tenant_sockets::TenantSockets;
 use super::{ceremonies, entropy, fault_schedule, host_configs};
-use crate::checker::Analysis;
-use crate::checker::coverage::{commits_under, values_written_under};
-use crate::edn::Value;
-use crate::history::{Event, Function, History, OperationOutcome};
-use crate::isolation::Mode;
+use crate::history::{Demands, Event, Group, History, Recorder};
 use crate::limits;
 use crate::nemesis::Fault;
 use crate::nemesis::ceremonies::CeremonyOperator;
 use crate::observations::KeyEvent;
+use crate::op::WorkloadConfig;
 use crate::rng::Rng;
-use crate::tenants::{RecordedCall, TenantWorker, WORKERS};
-use crate::values::ValueCall;
-use crate::workload::{WorkloadConfig, is_imported, mark};
+use crate::workload::mark;
+use crate::workload::tenants::{TenantWorker, WORKERS};
 use keyraft_core::domain::{
     Distribution, GroupOption, IsolatedService, Options as GroupOptions, ServiceMode, ServingRole,
 };
 use keyraft_engine::member::InitGroup;
 use keyraft_protocol::{ClientRequest, SecretBytes, typed};
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,8 +37,8 @@ pub struct Options {
     pub faults: Vec<Fault>,
     /// The duration in simulated time.
     pub time: Duration,
-    /// The behaviour of members without a quorum.
-    pub mode: Mode,
+    /// True if members without a quorum do not serve.
+    pub is_fenced: bool,
     /// Which members use keys.
     pub service_mode: ServiceMode,
     /// How applications reach the group.
@@ -55,13 +48,11 @@ pub struct Options {
 }
 
 /// Minimum number of answers per second of simulated time. With fewer, the run proves too little.
-const ANSWERS_A_SECOND: u64 = 2;
+const ANSWERS_A_SECOND: usize = 2;
 /// Minimum percentage of answered operations.
-const ANSWERED_PERCENT: i64 = 20;
+const ANSWERED_PERCENT: usize = 20;
 /// Interval in which the new group is checked.
 const FORM_PAUSE: Duration = Duration::from_millis(50);
-/// The name of imports in the counters. There must be some in all seeds together.
-pub const BY_VALUE: &str = "create-by-value";
 /// The group's label.
 const LABEL: &str = "jepsen";
 
@@ -110,12 +101,12 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
     let client_config = ClientConfig::set_up(&mut simulation, options.access)?;
     let tenants = Some(options.config).filter(|config| config.workload.has_tenants());
     if let Some(config) = &tenants {
-        let worker = TenantWorker::new(TenantSockets(simulation.network.clone(), drop), config, WORKERS);
+        let worker = TenantWorker::new(simulation.network.clone(), drop, config, WORKERS);
         simulation.complete("preparing the workload", worker.create_tenants())?;
     }
     let faults = fault_schedule::select_faults(&options.faults, &mut rng);
-    let recorder = Arc::new(Recorder::new());
-    recorder.record(Event::nemesis(Function::Group, describe_group(options, &faults)));
+    let recorder = Arc::new(Recorder::new(entropy::elapsed));
+    recorder.record(describe_group(options, &faults));
     simulation.recorder = Some(recorder.clone());
     let observer = Arc::new(GroupObserver::default());
     let key_events = observe_members(&mut simulation, &observer, &recorder);
@@ -177,7 +168,7 @@ fn observe_members(
         key_events.push(send);
         let (network, disk) = (simulation.network.clone(), simulation.machines[index].disk.clone());
         let before = disk.checkpoints();
-        let snapshots = Box::new(move || disk.checkpoints() > before);
+        let snapshots = move || disk.checkpoints() > before;
         simulation.client_host.spawn(observer.clone().watch(
             network.clone(),
             recorder.clone(),
@@ -191,10 +182,7 @@ fn observe_members(
 
 /// The seed selects among the options that only concern the service mode `distributed`.
 fn group_options(options: &Options) -> GroupOptions {
-    let isolated_service = match options.mode {
-        Mode::Serve => IsolatedService::Serve,
-        Mode::Fence => IsolatedService::Fence,
-    };
+    let isolated_service = if options.is_fenced { IsolatedService::Fence } else { IsolatedService::Serve };
     let mut group =
         GroupOptions { isolated_service, service_mode: options.service_mode, ..GroupOptions::default() };
     if options.service_mode == ServiceMode::Distributed {
@@ -267,81 +255,18 @@ fn invitation(simulation: &mut Simulation) -> Result<String, String> {
     }
 }
 
-fn describe_group(options: &Options, faults: &[Fault]) -> Value {
-    let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-    let functions = options.config.workload.functions();
-    // Changes under each fault, and answers to all kinds of calls, are required of all seeds together.
-    let demands = Value::map([
-        ("answered", number(options.time.as_secs() * ANSWERS_A_SECOND)),
-        ("ok-percent", Value::Int(ANSWERED_PERCENT)),
-        ("primaries", Value::Int(1)),
-        ("snapshot", Value::Bool(false)),
-        ("addresses", number(options.access.addresses().into())),
-        ("host-config", Value::Bool(options.access == Access::HostConfig)),
-        ("in-clear", Value::Bool(true)),
-        ("tenants", Value::Bool(options.config.workload.has_tenants())),
-        ("values", Value::Bool(options.config.workload.has_values())),
-        ("functions", Value::List(functions.iter().map(|one| Value::keyword(one.name())).collect())),
-    ]);
-    Value::map([
-        ("mode", Value::keyword(options.mode.name())),
-        ("service-mode", Value::keyword(options.service_mode.name())),
-        ("access", Value::keyword(options.access.name())),
-        ("tokens", Value::Bool(true)),
-        ("members", number(options.config.members as u64)),
-        ("clients", number(options.config.clients as u64)),
-        ("seed", number(options.config.seed)),
-        ("workload", Value::keyword(options.config.workload.name())),
-        ("faults", Value::List(Vec::new())),
-        ("drawn", Value::List(faults.iter().map(|fault| Value::keyword(fault.name())).collect())),
-        ("demands", demands),
-        ("command", Value::Text(options.command.clone())),
-    ])
-}
-
-/// The number of acknowledged changes under each fault that left a quorum.
-///
-/// # Errors
-/// The history is inconsistent.
-pub fn commits_by_fault(history: &History) -> Result<BTreeMap<&'static str, u64>, String> {
-    let analysis = Analysis::of(history).map_err(|error| error.to_string())?;
-    let counts = Fault::ALL.iter().filter_map(|fault| {
-        let commits = commits_under(&analysis, fault.name())?;
-        Some((fault.name(), u64::try_from(commits).unwrap_or(0)))
-    });
-    Ok(counts.collect())
-}
-
-/// The name in the counters of the puts and deletes during a fault. There must be some in all seeds together.
-pub fn value_write_under(fault: Fault) -> String {
-    format!("value write under {}", fault.name())
-}
-
-/// The number of answered calls by function.
-///
-/// # Errors
-/// The history is inconsistent.
-pub fn answered_calls(history: &History) -> Result<BTreeMap<String, u64>, String> {
-    let analysis = Analysis::of(history).map_err(|error| error.to_string())?;
-    let mut calls = BTreeMap::new();
-    for operation in analysis.operations.iter().filter(|operation| operation.outcome == OperationOutcome::Ok)
-    {
-        *calls.entry(operation.function.name().to_string()).or_default() += 1;
-        if operation.function == Function::Create && operation.arguments.text().is_some_and(is_imported) {
-            *calls.entry(BY_VALUE.to_string()).or_default() += 1;
-        }
-    }
-    let in_tenants = analysis.tenant_calls.iter().filter_map(RecordedCall::coverage_name);
-    for name in in_tenants.chain(analysis.value_calls.iter().filter_map(ValueCall::coverage_name)) {
-        *calls.entry(name).or_default() += 1;
-    }
-    for fault in Fault::ALL.iter().filter(|_| analysis.has_values()) {
-        calls.insert(value_write_under(*fault), values_written_under(&analysis, fault.name()) as u64);
-    }
-    for step in
-        analysis.nemesis_values(&Function::Ceremony).iter().filter_map(|(_, value)| value.get("step")?.text())
-    {
-        *calls.entry(format!("ceremony {step}")).or_default() += 1;
-    }
-    Ok(calls)
+fn describe_group(options: &Options, faults: &[Fault]) -> Event {
+    let demands = Demands {
+        answered: options.time.as_secs() as usize * ANSWERS_A_SECOND,
+        answered_percent: ANSWERED_PERCENT,
+        primaries: 1,
+        snapshot: false,
+        everything: false,
+        tokens: true,
+        in_clear: true,
+        addresses: options.access.addresses() > 0,
+        host_config: options.access == Access::HostConfig,
+    };
+    let Options { config, is_fenced, command, .. } = options.clone();
+    Event::Group(Group { config, is_fenced, faults: faults.into(), demands, command })
 }

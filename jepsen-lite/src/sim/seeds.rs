@@ -1,14 +1,11 @@
 //! Simulates many seeds, each in a separate process, as many in parallel as there are processors, and
 //! summarizes their results.
 
-use super::counts::Counts;
 use super::member_logs;
-use super::run::{Options, answered_calls, commits_by_fault, simulate};
+use super::run::{Options, simulate};
 use super::watchdog::Watchdog;
-use crate::checker::{NOTHING_CHECKED, check_all};
-use crate::history::Function;
-use crate::linearizability::BUDGET;
-use crate::report;
+use crate::checker::{Counts, NOTHING_CHECKED, check_all};
+use crate::{limits, report};
 use keyraft_core::clock::Clock;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -74,7 +71,7 @@ pub fn simulate_and_check(options: &Options, out: &Path, keep: bool) -> Result<S
         member_logs::start_logging(out)?;
     }
     let (history, elapsed) = simulate(options)?;
-    let findings = check_all(&history, BUDGET).map_err(|error| error.to_string())?;
+    let findings = check_all(&history, limits::STEPS_MAX)?;
     // A single short seed may have no events for a checker. This is required of all seeds together.
     let (mut blind, mut complaints) = (Vec::new(), Vec::new());
     for finding in findings.all.iter().filter(|finding| !finding.passes()) {
@@ -90,25 +87,7 @@ pub fn simulate_and_check(options: &Options, out: &Path, keep: bool) -> Result<S
         report::save_history(out, &history)?;
         report::create_reports(out, &history)?;
     }
-    let coverage = findings.all.iter().find(|finding| finding.name == "coverage");
-    let number = |name: &str| {
-        let rows = coverage.map(|finding| finding.numbers.as_slice()).unwrap_or_default();
-        let row = rows.iter().find(|(row, _)| *row == name);
-        row.and_then(|(_, number)| u64::try_from(*number).ok()).unwrap_or(0)
-    };
-    let counts = Counts {
-        operations: findings.linearizability.operations as u64,
-        answered: number("answered"),
-        primaries: number("primaries"),
-        snapshots: number("snapshots"),
-        ended: history.nemesis_events(&Function::ProcessExit).count() as u64,
-        lived_ms: u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
-        commits: commits_by_fault(&history)?
-            .into_iter()
-            .map(|(fault, count)| (fault.to_string(), count))
-            .collect(),
-        calls: answered_calls(&history)?,
-    };
+    let counts = Counts { lived_ms: elapsed.as_millis() as usize, ..findings.counts };
     Ok(SeedResult { seed: options.config.seed, passes, complaints, blind, counts })
 }
 

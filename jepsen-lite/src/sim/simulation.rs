@@ -5,9 +5,10 @@ use super::host::{Host, TICK};
 use super::leaks::PlaintextSearch;
 use super::machine::Machine;
 use super::network::{Network, Route};
-use super::recorder::Recorder;
 use super::shared::OUTSIDE;
-use super::{entropy, member_logs, tokens};
+use super::{entropy, member_logs};
+use crate::environment::Environment;
+use crate::history::{Event, Recorder};
 use crate::limits;
 use crate::rng::Rng;
 use futures::FutureExt;
@@ -93,9 +94,11 @@ impl Simulation {
             match self.machines.get_mut(index) {
                 Some(machine) => {
                     machine.host.step();
-                    self.recorder
-                        .iter()
-                        .for_each(|recorder| tokens::record_destroyed_keys(machine, recorder));
+                    if let Some(recorder) = &self.recorder {
+                        for key in machine.token.take_destroyed() {
+                            recorder.record(Event::Destroyed { member: index, key: key.0 });
+                        }
+                    }
                 }
                 None => self.client_host.step(),
             }
@@ -223,6 +226,26 @@ impl Simulation {
         let reply = send_operator_request(self.network.clone(), index, request, limit);
         let no_answer = ApiError::new(FailureKind::Deadline, "no answer in time");
         Ok(self.run_task(reply, limit + TICK)?.unwrap_or(Err(no_answer)))
+    }
+}
+
+impl Environment for Network {
+    const PAUSE_MAX_MS: u64 = 500;
+
+    fn uid(&self) -> u32 {
+        0
+    }
+
+    async fn send(&self, member: usize, request: ClientRequest, limit: Duration) -> Result<Answer, ApiError> {
+        send_operator_request(self.clone(), member, request, limit).await
+    }
+
+    async fn sleep(time: Duration) {
+        tokio::time::sleep(time).await;
+    }
+
+    fn now() -> Duration {
+        entropy::elapsed()
     }
 }
 

@@ -10,7 +10,7 @@ use super::network_io::NetworkIo;
 use super::run::{form, in_simulation, wait_healthy};
 use super::shared::lock;
 use super::simulation::Simulation;
-use crate::observations::KeyUseResult;
+use crate::observations::encrypt;
 use crate::rng::Rng;
 use crate::workload::mark;
 use keyraft_client::failover::GroupClient;
@@ -145,7 +145,7 @@ impl Year {
                 let key = NewObject::Generated(KeyAlgorithm::Aes { bits: 256 });
                 objects.create(&key, &Attributes::new()).await.map(|rows| (objects, rows))
             })?;
-            applications.push((objects, rows.first().ok_or("no key was created")?.object.0.cast_signed()));
+            applications.push((objects, rows.first().ok_or("no key was created")?.object.0));
         }
         let (applications, measurement): (Arc<[_]>, _) = (applications.into(), self.measurement.clone());
         self.simulation.client_host.spawn(async move {
@@ -233,11 +233,11 @@ impl Year {
 }
 
 /// An application, and its key.
-type Application = (ObjectClient<GroupClient<NetworkIo>>, i64);
+type Application = (ObjectClient<GroupClient<NetworkIo>>, u64);
 
 async fn measure_interval(applications: Arc<[Application]>, measurement: Arc<Mutex<Measurement>>) {
     let began = tokio::time::Instant::now();
-    let uses: Vec<_> = applications.iter().map(|(objects, key)| KeyUseResult::of(objects, *key)).collect();
+    let uses: Vec<_> = applications.iter().map(|(objects, key)| encrypt(objects, *key)).collect();
     let mut uses = futures::future::join_all(uses);
     let results = match tokio::time::timeout(IN_TIME, &mut uses).await {
         Ok(results) => results,
@@ -248,8 +248,7 @@ async fn measure_interval(applications: Arc<[Application]>, measurement: Arc<Mut
             results
         }
     };
-    let failures = results.iter().filter(|result| !matches!(result, KeyUseResult::Output(_)));
-    let errors: Vec<String> = failures.map(|result| format!("{result:?}")).collect();
+    let errors = Vec::from_iter(results.iter().filter_map(|result| Some(result.as_ref().err()?.to_string())));
     let Measurement { availability, last_miss, .. } = &mut *lock(&measurement);
     if began.elapsed() > IN_TIME || !errors.is_empty() {
         availability.unavailable += INTERVAL;

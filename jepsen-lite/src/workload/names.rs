@@ -1,5 +1,6 @@
 //! The names of keys, the content of their CKA_ID, and the values of imported keys.
 
+use crate::op::Ending;
 use crate::rng::Rng;
 
 /// The separator between the tag and the value in CKA_ID.
@@ -21,6 +22,12 @@ pub fn join_id(tag: &str, value: &str) -> String {
 pub fn split_id(id: &str) -> (String, String) {
     id.split_once(SEPARATOR)
         .map_or_else(|| (id.into(), String::new()), |(tag, value)| (tag.into(), value.into()))
+}
+
+/// The ending of a call that has read this CKA_ID.
+pub fn read_id(id: &[u8]) -> Ending {
+    let (tag, text) = split_id(&String::from_utf8_lossy(id));
+    Ending::Id { tag, text }
 }
 
 /// True if the key with this tag was imported.

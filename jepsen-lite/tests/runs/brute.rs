@@ -1,7 +1,9 @@
 //! Compares the search for a linearization with an exhaustive one.
 
-use keyraft_jepsen_lite::model::{KeyStore, KeyStoreOp, Kv, KvOp, Model, Register, RegisterOp, Step};
-use keyraft_jepsen_lite::wgl::{Timed, Verdict, Violation, check};
+use keyraft_jepsen_lite::model::{Fact, Keyraft, State};
+use keyraft_jepsen_lite::op::Condition;
+use keyraft_jepsen_lite::texts::{Kv, KvOp};
+use keyraft_jepsen_lite::wgl::{Model, Step, Timed, Verdict, Violation, check};
 use proptest::prelude::*;
 
 /// More steps than any of these histories needs.
@@ -107,13 +109,19 @@ fn timed<O: Clone + std::fmt::Debug>(op: impl Strategy<Value = O>) -> impl Strat
     })
 }
 
-fn register() -> impl Strategy<Value = RegisterOp> {
-    let value = || prop_oneof![Just(None), (0_i64..3).prop_map(Some)];
+fn write(content: Option<u64>, condition: Condition) -> Fact {
+    Fact::Write { content, revision: None, condition }
+}
+
+/// A register, or a value without revisions.
+fn register() -> impl Strategy<Value = Fact> {
+    let content = || prop_oneof![Just(None), (0_u64..3).prop_map(Some)];
+    let condition = || content().prop_map(|content| content.map_or(Condition::Absent, Condition::Content));
     prop_oneof![
-        3 => value().prop_map(RegisterOp::Read),
-        2 => value().prop_map(RegisterOp::Write),
-        2 => (value(), value()).prop_map(|(from, to)| RegisterOp::Cas(from, to)),
-        1 => value().prop_map(RegisterOp::CompareFailed),
+        3 => content().prop_map(Fact::Content),
+        2 => content().prop_map(|content| write(content, Condition::Always)),
+        2 => (content(), condition()).prop_map(|(content, condition)| write(content, condition)),
+        1 => condition().prop_map(Fact::Differs),
     ]
 }
 
@@ -129,17 +137,17 @@ fn texts() -> impl Strategy<Value = KvOp> {
     ]
 }
 
-fn lives() -> impl Strategy<Value = KeyStoreOp> {
-    let id = || 1_i64..4;
+fn lives() -> impl Strategy<Value = Fact> {
+    let id = || 1_u64..4;
     let text = || "[xy]";
     prop_oneof![
-        3 => id().prop_map(|id| KeyStoreOp::Create(id, String::new())),
-        3 => prop::collection::btree_set(1_i64..4, 0..3).prop_map(|ids| KeyStoreOp::Find(ids.into_iter().collect())),
-        1 => id().prop_map(KeyStoreOp::Present),
-        1 => id().prop_map(KeyStoreOp::Absent),
-        2 => (id(), text()).prop_map(|(id, text)| KeyStoreOp::Set(id, text)),
-        1 => (id(), text()).prop_map(|(id, text)| KeyStoreOp::ReadAttribute(id, text)),
-        2 => id().prop_map(KeyStoreOp::Delete),
+        3 => id().prop_map(Fact::Create),
+        3 => prop::collection::btree_set(1_u64..4, 0..3).prop_map(|ids| Fact::Keys(ids.into_iter().collect())),
+        1 => id().prop_map(Fact::Present),
+        1 => id().prop_map(Fact::Absent),
+        2 => (id(), text()).prop_map(|(id, text)| Fact::Set(id, text)),
+        1 => (id(), text()).prop_map(|(id, text)| Fact::Attribute(id, text)),
+        2 => id().prop_map(Fact::Delete),
     ]
 }
 
@@ -148,7 +156,7 @@ proptest! {
 
     #[test]
     fn register_check_matches_brute_force(ops in timed(register())) {
-        compare(&Register, &ops)?;
+        compare(&Keyraft, &ops)?;
     }
 
     #[test]
@@ -158,27 +166,27 @@ proptest! {
 
     #[test]
     fn key_lifetime_check_matches_brute_force(ops in timed(lives())) {
-        compare(&KeyStore, &ops)?;
+        compare(&Keyraft, &ops)?;
     }
 }
 
 /// A history with the answers of a real register, which is linearizable, so that both results occur:
 /// operations take effect in the order of their instants.
-fn register_history() -> impl Strategy<Value = Vec<Timed<RegisterOp>>> {
-    let one = (0_u8..3, 0_i64..3, 0_i64..3, 0_usize..12, 0_usize..12, prop::bool::weighted(0.2));
+fn register_history() -> impl Strategy<Value = Vec<Timed<Fact>>> {
+    let one = (0_u8..3, 0_u64..3, 0_u64..3, 0_usize..12, 0_usize..12, prop::bool::weighted(0.2));
     prop::collection::vec(one, 1..8).prop_map(|all| {
-        let mut state = None;
+        let (mut state, mut content) = (State::default(), None);
         let mut ops = Vec::new();
         for (index, (kind, from, to, before, after, lost)) in all.into_iter().enumerate() {
             let instant = (index + 13) * 64;
             let op = match kind {
-                0 => RegisterOp::Read(state),
-                1 => RegisterOp::Write(Some(to)),
-                _ if state == Some(from) => RegisterOp::Cas(Some(from), Some(to)),
-                _ => RegisterOp::CompareFailed(Some(from)),
+                0 => Fact::Content(content),
+                1 => write(Some(to), Condition::Always),
+                _ if content == Some(from) => write(Some(to), Condition::Content(from)),
+                _ => Fact::Differs(Condition::Content(from)),
             };
-            if let Step::To(next) = Register.step(&state, &op) {
-                state = next;
+            if let Step::To(next) = Keyraft.step(&state, &op) {
+                (state, content) = (next, Some(to));
             }
             let called = instant - before * 64 - 20 + index;
             let returned = (!lost).then_some(instant + after * 64 + 20 + index);
@@ -193,7 +201,7 @@ proptest! {
 
     #[test]
     fn history_of_a_real_register_is_linearizable(ops in register_history()) {
-        prop_assert_eq!(compare(&Register, &ops)?, Verdict::Linearizable);
+        prop_assert_eq!(compare(&Keyraft, &ops)?, Verdict::Linearizable);
     }
 }
 
@@ -208,7 +216,7 @@ fn generated_histories_produce_both_results() {
     let mut linearizable = 0;
     for _ in 0..2_000 {
         let ops = strategy.new_tree(&mut runner).expect("generates").current();
-        linearizable += usize::from(check(&Register, &ops, BUDGET).verdict == Verdict::Linearizable);
+        linearizable += usize::from(check(&Keyraft, &ops, BUDGET).verdict == Verdict::Linearizable);
     }
     assert!((200..1_800).contains(&linearizable), "{linearizable} of 2000 are linearizable");
 }

@@ -15,9 +15,9 @@ fn example(name: &str) -> std::path::PathBuf {
 #[test]
 fn last_line_and_exit_code_show_the_result() {
     for (name, more, verdict, code) in [
-        ("register-fresh.log", &[][..], "linearizable", 0),
-        ("register-stale.log", &[], "not-linearizable", 1),
-        ("keys-unanswered.edn", &["--steps", "0"], "unknown", 2),
+        ("register-fresh.jsonl", &[][..], "linearizable", 0),
+        ("register-stale.jsonl", &[], "not-linearizable", 1),
+        ("keys-unanswered.jsonl", &["--steps", "0"], "unknown", 2),
     ] {
         let output = check(&example(name), more);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -28,9 +28,9 @@ fn last_line_and_exit_code_show_the_result() {
 
 #[test]
 fn failing_operations_are_shown_with_their_lines() {
-    let output = check(&example("register-stale.log"), &[]);
+    let output = check(&example("register-stale.jsonl"), &[]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(text.contains("line 6: 1 ok read 1"), "{text}");
+    assert!(text.contains("lines 5 and 6: process 1: ReadRegister -> Number(Some(1))"), "{text}");
 }
 
 fn outside(arguments: &[&str]) -> Output {
@@ -59,12 +59,15 @@ fn level_outside_refuses_a_program_with_test_hooks() {
 #[test]
 fn invalid_history_is_an_error_with_its_line() {
     let file = tempfile::NamedTempFile::new().expect("is created");
-    std::fs::write(file.path(), "{:process 0, :type :invoke, :f :read, :value nil}\n{:process 0}\n")
-        .expect("is written");
+    std::fs::write(
+        file.path(),
+        "[0, {\"host-config-changed\": 1}]\n[1, {\"call\": [{\"client\": 0}, {}]}]\n",
+    )
+    .expect("is written");
     let output = check(file.path(), &[]);
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(3), "{text}");
-    assert!(text.contains("line 2") && text.contains(":type"), "{text}");
+    assert!(text.contains("line 2") && text.contains("`op`"), "{text}");
 }
 
 #[test]
@@ -93,7 +96,7 @@ fn wrong_arguments_are_a_usage_error() {
 fn closed_pipe_is_no_error_but_a_full_disk_is() {
     let check_with_stdout = |stdout: std::process::Stdio| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen-lite"));
-        command.arg("check").arg(example("register-stale.log")).stdout(stdout).output().expect("runs")
+        command.arg("check").arg(example("register-stale.jsonl")).stdout(stdout).output().expect("runs")
     };
     let (reader, writer) = std::io::pipe().expect("is created");
     drop(reader);

@@ -1,8 +1,9 @@
 //! Histories with known results: those in this directory, and others in the directory KEYRAFT_HISTORIES with
 //! an INDEX.tsv of `file<tab>verdict` lines.
 
-use keyraft_jepsen_lite::history::read;
-use keyraft_jepsen_lite::linearizability::{BUDGET, check_linearizability};
+use keyraft_jepsen_lite::checker::check_linearizability;
+use keyraft_jepsen_lite::history::History;
+use keyraft_jepsen_lite::limits::STEPS_MAX;
 use std::path::{Path, PathBuf};
 
 /// Compares the results of all files in a directory. Returns their number.
@@ -14,11 +15,16 @@ fn compare(dir: &Path) -> usize {
     let mut steps = 0;
     let mut differences = Vec::new();
     for (name, expected) in &rows {
-        let history = read(&dir.join(name)).unwrap_or_else(|error| panic!("{error}"));
-        let first = check_linearizability(&history, BUDGET).unwrap_or_else(|error| panic!("{name}: {error}"));
+        let history = History::read(&dir.join(name)).unwrap_or_else(|error| panic!("{error}"));
+        let first =
+            check_linearizability(&history, STEPS_MAX).unwrap_or_else(|error| panic!("{name}: {error}"));
         let second =
-            check_linearizability(&history, BUDGET).unwrap_or_else(|error| panic!("{name}: {error}"));
-        assert_eq!(first, second, "{name}: two checks of the same history differ");
+            check_linearizability(&history, STEPS_MAX).unwrap_or_else(|error| panic!("{name}: {error}"));
+        assert_eq!(
+            format!("{first:?}"),
+            format!("{second:?}"),
+            "{name}: two checks of the same history differ"
+        );
         steps += first.steps;
         if first.verdict.to_string() != expected.trim() {
             differences.push(format!("{name}: expected {expected}, found {}", first.verdict));

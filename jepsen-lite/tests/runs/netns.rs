@@ -66,7 +66,7 @@ fn nothing_is_lost_while_isolated_members_serve() {
     passes(FAULTS, "serve", "26", dir.path());
     let results = dir.path().join("results.json");
     let first = std::fs::read_to_string(&results).expect("there are results");
-    for file in ["history.edn", "timeline.html", "rate.svg", "latency.svg"] {
+    for file in ["history.jsonl", "timeline.html", "rate.svg", "latency.svg"] {
         assert!(dir.path().join(file).metadata().is_ok_and(|metadata| metadata.len() > 0), "{file}");
     }
     std::fs::remove_file(&results).expect("is removed");
@@ -74,8 +74,8 @@ fn nothing_is_lost_while_isolated_members_serve() {
     let again = jepsen_lite(&["report", &folder_name]).output().expect("runs");
     assert_eq!(again.status.code(), Some(0), "{}", output_text(&again));
     assert_eq!(std::fs::read_to_string(&results).expect("there are results again"), first);
-    let edn = dir.path().join("history.edn").display().to_string();
-    let check = jepsen_lite(&["check", &edn]).output().expect("runs");
+    let history = dir.path().join("history.jsonl").display().to_string();
+    let check = jepsen_lite(&["check", &history]).output().expect("runs");
     assert_eq!(check.status.code(), Some(0), "{}", output_text(&check));
 }
 

@@ -104,7 +104,7 @@ fn members_that_have_all_moved_find_each_other_soon() {
         let dir = tempfile::tempdir().expect("creates a directory");
         let history = String::from_utf8(history((seed, "all"), "5", dir.path())).expect("is text");
         assert!(
-            history.lines().any(|event| event.contains(":move") && event.contains(":all")),
+            history.lines().any(|event| event.contains(r#""fault":"move","shape":"all""#)),
             "seed {seed}"
         );
     }

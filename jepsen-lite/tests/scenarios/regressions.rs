@@ -4,8 +4,9 @@ use crate::harness::*;
 use keyraft_core::domain::{AttributeType, AttributeValue};
 use keyraft_core::limits::*;
 use keyraft_core::mutant::{Mutant, MutantGuard};
-use keyraft_jepsen_lite::history::Function;
-use keyraft_jepsen_lite::sim::parts::{Recorder, TICK, record_final_state};
+use keyraft_jepsen_lite::history::{Event, Recorder};
+use keyraft_jepsen_lite::sim::entropy::elapsed;
+use keyraft_jepsen_lite::sim::parts::{TICK, record_final_state};
 use keyraft_protocol::{CreateMethod, FailureKind, KeyRef, Persistence, SlotRequest};
 use std::time::Duration;
 
@@ -108,11 +109,11 @@ fn simulator_compares_keys_only_while_nothing_changes() {
     scenario(3, |group| {
         (0..20).for_each(|_| _ = group.create(0, "early"));
         let observe = |group: &mut Group| {
-            let recorder = Recorder::new();
+            let recorder = Recorder::new(elapsed);
             record_final_state(&mut group.simulation, &recorder, None).expect("is observed");
-            let history = recorder.history();
-            let lists = history.nemesis_events(&Function::KeyList);
-            Vec::from_iter(lists.filter_map(|(_, list)| Some(list.value.get("objects")?.list()?.len())))
+            let count =
+                |(_, event)| if let Event::KeyList { keys, .. } = event { Some(keys.len()) } else { None };
+            Vec::from_iter(recorder.history().0.into_iter().filter_map(count))
         };
         let (counts, time) = group.timed(observe);
         assert_eq!(counts, [20; 3]);

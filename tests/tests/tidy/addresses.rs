@@ -7,7 +7,6 @@ use super::source::{assert_none, files, root};
 const CITED: &[&str] = &[
     "deb.debian.org/debian",
     "github.com/anishathalye/porcupine",
-    "github.com/edn-format/edn",
     "github.com/rust-lang/crates.io-index",
     "github.com/usnistgov/ACVP-Server",
     "pypi.org/project/python-pkcs11/",
