@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The input for comparing keys.
-const PLAINTEXT: &[u8; 16] = b"keyraft's proof.";
+pub const BLOCK: [u8; 16] = *b"sixteen bytes ..";
 /// A member's error for a key that is missing in its token: the text of `TokenError::Missing`. The kind of the
 /// error is the same as for a member that is not in sync, so only the text distinguishes them.
 const MISSING_IN_TOKEN: &str = "the token does not have object";
@@ -79,10 +79,10 @@ impl ProbeQueue {
     }
 }
 
-/// Encrypts a fixed text.
-pub async fn encrypt(objects: &ObjectClient<impl SendRequest>, key: u64) -> Result<SecretBytes, ApiError> {
-    let (mechanism, data) = (Mechanism::plain(CKM_AES_ECB), SecretBytes(PLAINTEXT.to_vec().into()));
-    Ok(objects.use_key(ObjectId(key), UseKind::Encrypt, mechanism, data).await?.0)
+/// Encrypts [`BLOCK`].
+pub async fn encrypt(objects: &ObjectClient<impl SendRequest>, key: ObjectId) -> Result<Vec<u8>, ApiError> {
+    let (mechanism, data) = (Mechanism::plain(CKM_AES_ECB), SecretBytes(BLOCK.to_vec().into()));
+    Ok(objects.use_key(key, UseKind::Encrypt, mechanism, data).await?.0.0.to_vec())
 }
 
 fn probe_result(failure: &ApiError) -> ProbeResult {
@@ -103,9 +103,9 @@ impl<E: Environment, F: Fn(usize) -> Option<MemberId>> Observed<'_, E, F> {
         Some(ObjectClient::new(Socket(self.0, self.1, limit), 0).at(Some(self.2(self.1)?)))
     }
 
-    async fn use_key(&self, key: u64, limit: Duration) -> Result<SecretBytes, ProbeResult> {
+    async fn use_key(&self, key: u64, limit: Duration) -> Result<Vec<u8>, ProbeResult> {
         let objects = self.objects(limit).ok_or(ProbeResult::Silent)?;
-        encrypt(&objects, key).await.map_err(|failure| probe_result(&failure))
+        encrypt(&objects, ObjectId(key)).await.map_err(|failure| probe_result(&failure))
     }
 
     async fn is_in_sync(&self) -> bool {
@@ -139,7 +139,7 @@ impl<E: Environment, F: Fn(usize) -> Option<MemberId>> Observed<'_, E, F> {
             let key = row.object.0;
             let use_key = || async {
                 match self.use_key(key, limit).await {
-                    Ok(output) => Some(data_encoding::HEXLOWER.encode(&output.0)),
+                    Ok(output) => Some(data_encoding::HEXLOWER.encode(&output)),
                     Err(result) => (result == ProbeResult::Absent).then(|| "absent".to_string()),
                 }
             };

@@ -1,11 +1,10 @@
 //! Backups, restores of keys, and the commands that begin a new cluster epoch.
 
 use super::model::{Outcome, Version, Versions};
-use super::recovery_keys::{self, KeyNames, key_option};
-use super::ring::predictable;
-use super::run::{Check, Checked, Life, NEW_TOKEN};
+use super::operator::{Backup, Check, Checked, Life, NEW_TOKEN};
+use super::recovery_keys::{self, KeyNames, key_option, of_group};
 use super::site::{Action, MACHINES};
-use super::state::{Change, Key, Permissions, Place};
+use super::state::{Change, Key, Permissions, Place, predictable};
 use super::view::content_of;
 use keyraft_core::domain::{AttributeType as A, Feature, ObjectClass, ObjectDifference, ObjectId};
 use keyraft_protocol::SecretBytes;
@@ -13,20 +12,6 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::Path;
-
-/// What the model knows about a backup.
-#[derive(Clone)]
-pub struct Backup {
-    /// What a restore of it may give.
-    versions: Versions,
-    /// Those whose keys it lists.
-    listed: Versions,
-    /// Its keys, except those whose value the model cannot tell.
-    pub keys: BTreeMap<ObjectId, Key>,
-    pub is_locked: bool,
-    is_unconfirmed: bool,
-    pub recovery_keys: KeyNames,
-}
 
 impl Backup {
     fn key_option(&self, at: usize) -> String {
@@ -130,12 +115,12 @@ impl Life<'_> {
 
     /// The comparison of a member's backup with one of the group has to name the keys that only this member has.
     pub fn check_differences(&mut self, at: usize, number: u32, values: &BTreeSet<u32>) -> Checked {
-        let of_group = self.new_file();
-        if self.command(at, &format!("backup create {of_group}")).is_err() {
+        let other = self.new_file();
+        if self.command(at, &format!("backup create {other}")).is_err() {
             return Ok(());
         }
         let (own, current) = (self.backups[&number].key_option(at), self.current_key_option(at));
-        let line = format!("backup list @backup-{number} {own} {current} --compare {of_group}");
+        let line = format!("backup list @backup-{number} {own} {current} --compare {other}");
         let compared = self.command(at, &line).or_else(|error| Check::Keys.fails(error))?;
         let rows = compared["conflict"]["objects"].as_array().cloned().unwrap_or_default();
         let lost = self.backups[&number].keys.clone().into_iter();
@@ -257,5 +242,11 @@ impl Life<'_> {
         self.snapshots.clear();
         self.compares_histories = false;
         self.start(&[machine])
+    }
+
+    /// The option with a key of the running group, according to the last check.
+    pub fn current_key_option(&self, at: usize) -> String {
+        let view = self.confirmed.get(&at).or(self.confirmed.values().next());
+        key_option("current-recovery-key", &view.map(|view| of_group(&view.status)).unwrap_or_default(), at)
     }
 }

@@ -1,16 +1,11 @@
-//! Locks the group, and holds ceremonies.
+//! Locks the group, holds ceremonies, and changes the recovery keys.
 
-use super::checks::rows;
-use super::recovery_keys::{KeyNames, NAMES, fingerprint, key_option};
-use super::run::{Check, Checked, Life};
+use super::operator::rows;
+use super::operator::{Check, Checked, Life};
+use super::recovery_keys::{KeyNames, NAMES, fingerprint, key_option, of_group};
 use serde_json::Value;
 
 impl Life<'_> {
-    /// The fingerprint of the locked SMK, according to the last status on a machine.
-    pub fn locked_smk(&self, at: usize) -> Option<String> {
-        self.statuses.get(&at)?["lock"]["smk"].as_str().map(Into::into)
-    }
-
     /// Begins a ceremony without the members that do not answer. Returns its file, and what the command has printed.
     pub fn request_ceremony(&mut self, at: usize, purpose: &str) -> Option<(String, Value)> {
         let command = match purpose {
@@ -65,5 +60,39 @@ impl Life<'_> {
             }
             applied => Ok(applied.is_ok()),
         }
+    }
+
+    /// Adds, replaces or removes a key, and checks the result with a backup of this number.
+    pub fn change_recovery_keys(&mut self, at: usize, verb: &str, number: u32) -> Checked {
+        let Some(before) = self.latest_status(at) else { return Ok(()) };
+        let mut wanted = of_group(&before);
+        let choose = |keys: KeyNames| keys.iter().copied().cycle().nth(number as usize);
+        let (old, new) = (choose(wanted.clone()), choose(&KeyNames::from(NAMES) - &wanted));
+        let mut line = format!("recovery-key {verb}");
+        if let Some(old) = old.filter(|_| verb != "add") {
+            line += &format!(" {}", fingerprint(old));
+            wanted.remove(old);
+        }
+        if let Some(new) = new.filter(|_| verb != "remove") {
+            line += &format!(" @{new}.pem");
+            wanted.insert(new);
+        }
+        let Some((file, printed)) = self.begin_ceremony(at, &line) else { return Ok(()) };
+        if !printed["ceremony"].is_null() && !self.finish_ceremony(at, &file, &printed)? {
+            return Ok(());
+        }
+        let Some(after) = self.latest_status(at) else { return Ok(()) };
+        if of_group(&after) != wanted || after.smk.current <= before.smk.current {
+            return Check::Effects.fails(format!("{} is for {:?}", after.smk.current, of_group(&after)));
+        }
+        if self.back_up(at, number)? && self.backups[&number].recovery_keys != wanted {
+            return Check::Effects.fails(format!("the next backup is not for {wanted:?}"));
+        }
+        self.count(if printed["ceremony"].is_null() {
+            "recovery keys changed"
+        } else {
+            "recovery keys changed by a ceremony"
+        });
+        Ok(())
     }
 }

@@ -1,19 +1,23 @@
 //! The steps that the model predicts.
 
-use super::guards::decrypt_indirectly;
 use super::model::Outcome;
+use super::operator::{Check, Checked, Life};
 use super::revocations::is_made_but_not_final;
-use super::run::{Check, Checked, Life};
-use super::script::Step;
 use super::site::block_on;
 use super::state::{Change, Client, Key, Permissions, Place, State};
-use super::view::{Values, encrypt, pin};
-use keyraft_client::objects::NewObject;
-use keyraft_core::domain::{AttributeType, AttributeValue, Attributes, ClientRole, Feature, KeyAlgorithm};
+use super::step::Step;
+use super::view::{Values, pin};
+use crate::observations::{BLOCK, encrypt};
+use cryptoki_sys::{CKK_AES, CKM_AES_ECB, CKM_AES_KEY_GEN, CKM_AES_KEY_WRAP_KWP, CKO_SECRET_KEY};
+use keyraft_client::objects::{NewObject, ObjectClient};
+use keyraft_core::domain::{
+    AttributeType, AttributeValue, Attributes, ClientRole, ContentKey, Feature, KeyAlgorithm, Mechanism,
+    ObjectId, UseKind,
+};
 use keyraft_core::limits::OVERALL;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::Requests;
-use keyraft_protocol::SecretBytes;
+use keyraft_protocol::{ApiError, CreateMethod, KeyRef, Persistence, SecretBytes, SlotRequest};
 
 /// Each one can double the number of possible states.
 const UNDECIDED_MAX: usize = 4;
@@ -231,6 +235,36 @@ impl Life<'_> {
             false => Check::Effects.fails(format!("the user gets the value {used} for {place}")),
         }
     }
+
+    /// `key lock`, for a step that begins with a machine and a place. It fails in a group that is not locked.
+    pub fn lock_key(&mut self, step: &Step) -> Checked {
+        let (at, place) = (step.machine(0), step.place(1));
+        let unlocked = self.unlocked_version(at, &place);
+        let line = format!("key lock {} --partition {}", place.label, place.partition);
+        let outcome =
+            self.change_by(at, &Change::Lock(place), false, |life| life.command(at, &line).map(drop))?;
+        if outcome == Outcome::Done {
+            self.unlocked_versions.extend(unlocked);
+        }
+        Ok(())
+    }
+
+    /// `key restrict`, for such a step. Below its feature level, the group refuses it for a protected key.
+    pub fn restrict_key(&mut self, step: &Step) -> Checked {
+        let view = self.confirmed.get(&step.machine(0));
+        if !view.is_some_and(|view| view.status.supports(Feature::ProtectedRestrictions)) {
+            return Ok(());
+        }
+        self.change_key(step, "restrict", Change::Restrict(step.place(1)))
+    }
+
+    /// The present version of an extractable key, if the simulated disk of an OK group shows it.
+    fn unlocked_version(&self, at: usize, place: &Place) -> Option<ContentKey> {
+        let view = self.confirmed.get(&at).filter(|_| self.is_ok)?;
+        let key = view.state.keys_at(place).find(|key| key.permits.extractable)?;
+        let (object, _) = view.handles.iter().find(|(_, value)| **value == key.value)?;
+        self.site.stored_contents(at).into_iter().filter(|stored| stored.object == *object).max()
+    }
 }
 
 /// Makes a change as an application does. For a use, returns the value of the key.
@@ -262,4 +296,50 @@ async fn call_as_user(
         _ => return Ok(Some(values.number(&place.label, encrypt(&user, key).await?))),
     }
     Ok(None)
+}
+
+/// Tries a way around the guards of a key: decrypts with a session copy of a key, or with the key unwrapped again. Returns the ciphertext.
+async fn decrypt_indirectly(
+    user: &ObjectClient<Requests<'_>>,
+    key: ObjectId,
+    by_copy: bool,
+) -> Result<Vec<u8>, ApiError> {
+    let create = async |by: CreateMethod| {
+        let request =
+            |change| Ok(SlotRequest::Create { change, keep: Persistence::Session, by: by.clone().into() });
+        user.change(request)
+            .await?
+            .created()?
+            .pop()
+            .map(|created| created.key)
+            .ok_or_else(ApiError::unexpected_answer)
+    };
+    let (key_ref, decrypts) = (KeyRef::Object(key), (AttributeType::DECRYPT, AttributeValue::Bool(true)));
+    let other = if by_copy {
+        create(CreateMethod::Copy { of: key_ref, template: [decrypts].into() }).await?
+    } else {
+        let (mechanism, template) = (
+            Mechanism::plain(CKM_AES_KEY_GEN),
+            [(AttributeType::VALUE_LEN, AttributeValue::Number(32))].into(),
+        );
+        let wrapping = create(CreateMethod::Generate { mechanism, template }).await?;
+        let mechanism = Mechanism::plain(CKM_AES_KEY_WRAP_KWP);
+        let wrap =
+            SlotRequest::Wrap { mechanism: mechanism.clone(), wrapping: wrapping.clone(), key: key_ref };
+        let wrapped = user.call(wrap).await?.output()?.0.to_vec();
+        let template = [
+            (AttributeType::CLASS, AttributeValue::Number(CKO_SECRET_KEY)),
+            (AttributeType::KEY_TYPE, AttributeValue::Number(CKK_AES)),
+            decrypts,
+        ]
+        .into();
+        create(CreateMethod::Unwrap { mechanism, unwrapping: wrapping, wrapped, template }).await?
+    };
+    let ciphertext = encrypt(user, key).await?;
+    let (mechanism, data) = (Mechanism::plain(CKM_AES_ECB), SecretBytes(ciphertext.clone().into()));
+    let plaintext = user
+        .call(SlotRequest::Use { key: other, kind: UseKind::Decrypt, mechanism, data })
+        .await?
+        .output()?;
+    if *plaintext.0 == BLOCK { Ok(ciphertext) } else { Err(ApiError::unexpected_answer()) }
 }

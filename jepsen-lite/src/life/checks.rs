@@ -1,9 +1,12 @@
 //! What must hold after every step.
 
 use super::model::Mismatch;
-use super::run::{Check, Checked, Life};
-use super::view;
+use super::operator::{Check, Checked, Life, rows};
+use super::site::block_on;
+use super::state::Key;
+use super::view::{self, MachineClients};
 use futures::future::join_all;
+use keyraft_core::domain::{ContentKey, MemberId};
 use keyraft_node::member_client::Requests;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -12,29 +15,11 @@ use std::time::Duration;
 /// An undecided change may happen while the members are read. They are then read again, this often at most.
 const READS: usize = 3;
 
-/// The rows of the members in the output of `status`.
-pub fn rows(status: &Value) -> &[Value] {
-    status["members"].as_array().map_or(&[], Vec::as_slice)
-}
-
 pub fn says_ok(status: &Value) -> bool {
     status["verdict"] == "ok"
 }
 
 impl Life<'_> {
-    /// The machine that has the member in a row of `status`.
-    pub fn machine_of(&self, row: &Value) -> Option<usize> {
-        self.members().into_iter().find(|machine| {
-            row["name"] == self.site.name(*machine)
-                && self.machines[*machine].member.as_deref() == row["member"].as_str()
-        })
-    }
-
-    /// The machines of the members in the output of `status`.
-    pub fn listed(&self, status: &Value) -> Vec<usize> {
-        rows(status).iter().filter_map(|row| self.machine_of(row)).collect()
-    }
-
     /// True if `status` says OK, and about all machines that have a member.
     pub fn is_ok_about_all(&self, status: &Value) -> bool {
         says_ok(status) && self.listed(status).len() == self.members().len()
@@ -52,7 +37,7 @@ impl Life<'_> {
         let sockets = Vec::from_iter(machines.iter().map(|machine| self.site.socket(*machine)));
         let reads = sockets.iter().map(|socket| view::read(Requests::new(socket, limit), &self.values));
         let mut failures = BTreeMap::new();
-        for (machine, view) in machines.iter().zip(super::block_on(self.site, join_all(reads))) {
+        for (machine, view) in machines.iter().zip(block_on(self.site, join_all(reads))) {
             match view {
                 Ok(view) => drop(self.confirmed.insert(*machine, view)),
                 Err(failure) => drop(failures.insert(*machine, failure.message)),
@@ -186,5 +171,61 @@ impl Life<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Those that the confirmed members list.
+    fn machine_clients(&self) -> MachineClients {
+        self.confirmed.values().flat_map(|view| view.machine_clients.clone()).collect()
+    }
+
+    /// A client that belongs to a member's machine has no part in the model: it ends with its member, and not before. `before`
+    /// are the clients before the last step.
+    fn check_machine_clients(&mut self, before: &MachineClients) -> Checked {
+        for (at, view) in &self.confirmed {
+            let is_member = |id: &MemberId| view.status.members.iter().any(|row| row.member == *id);
+            if let Some((name, id)) = view.machine_clients.iter().find(|(_, id)| !is_member(id)) {
+                return Check::Effects
+                    .fails(format!("m{at} lists the client {name}, although {id} has left"));
+            }
+        }
+        let now = self.machine_clients();
+        if !self.confirmed.is_empty() && before.keys().any(|name| !now.contains_key(name)) {
+            self.count("clients of machines ended");
+        }
+        Ok(())
+    }
+
+    /// While `status` says that the promise of a locked group holds, no member stores a version from before `key lock`.
+    fn check_erasure(&mut self) -> Checked {
+        // A disk that was rolled back has those versions until its member has caught up.
+        if self.model.may_have_forked || self.is_damaged {
+            self.unlocked_versions.clear();
+        }
+        let holds = |status: &&Value| status["lock"]["holds"] == true && status["confirmed"] == true;
+        let Some(status) = self.statuses.values().find(holds).filter(|_| !self.unlocked_versions.is_empty())
+        else {
+            return Ok(());
+        };
+        for machine in self.listed(status) {
+            let is_unlocked = |stored: &ContentKey| {
+                self.unlocked_versions
+                    .iter()
+                    .any(|old| old.object == stored.object && stored.version <= old.version)
+            };
+            if let Some(stored) = self.site.stored_contents(machine).into_iter().find(is_unlocked) {
+                return Check::Verdict
+                    .fails(format!("the promise holds, but m{machine} stores the unlocked {stored}"));
+            }
+        }
+        self.count("checks of erased versions");
+        Ok(())
+    }
+
+    /// The group's keys, if every member that the library can reach has the same, and no change is in progress.
+    pub fn certain_keys(&self, at: usize) -> Option<Vec<Key>> {
+        let is_certain = self.running().iter().all(|machine| self.confirmed.contains_key(machine))
+            && !self.model.may_have_forked
+            && self.model.undecided() == 0;
+        self.confirmed.get(&at).filter(|_| is_certain).map(|view| view.state.keys.clone())
     }
 }

@@ -2,7 +2,7 @@
 
 use super::changes::outcome;
 use super::model::Outcome;
-use super::run::{Check, Checked, Life};
+use super::operator::{Check, Checked, Life};
 use super::state::{Change, Client, DEFAULT, Key, Permissions, Place, State};
 use keyraft_node::exit::Exit;
 use std::collections::BTreeMap;

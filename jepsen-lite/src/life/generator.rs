@@ -1,11 +1,10 @@
 //! Draws the next step. It looks at the model, so that most steps name something that exists.
 
-use super::operations::{OPERATIONS, Operation, Topic};
-use super::ring;
-use super::run::Life;
-use super::script::{Argument, Step};
+use super::operations::{OPERATIONS, Operation, Topic, named};
+use super::operator::Life;
 use super::site::MACHINES;
-use super::state::{DEFAULT, Key, State};
+use super::state::{DEFAULT, Key, State, version_in};
+use super::step::{Argument, Step};
 use crate::rng::Rng;
 use std::collections::VecDeque;
 
@@ -186,7 +185,7 @@ impl Generator {
         if beginning == CHANGE {
             words[0] = self.draw_operation(|one| matches!(one.topic, Topic::Keys | Topic::Access));
         }
-        let operation = OPERATIONS.iter().find(|operation| operation.name == words[0])?;
+        let operation = named(&words[0])?;
         if operation.topic == Topic::SimulatedFaults && !life.site.is_simulated() {
             return None;
         }
@@ -200,7 +199,7 @@ impl Generator {
         let initial = State::initial();
         let state = life.model.state().unwrap_or(&initial);
         let places = |keys: &[Key]| {
-            let others = keys.iter().filter(|key| ring::number_in(&key.place.label).is_none());
+            let others = keys.iter().filter(|key| version_in(&key.place.label).is_none());
             Vec::from_iter(others.map(|key| key.place.to_string()))
         };
         let names =

@@ -1,141 +1,18 @@
 //! What happens to machines and members: kills, rollbacks, joins, removals, rotations and upgrades.
 
 use super::changes::outcome;
-use super::checks::rows;
-use super::model::{Disk, Model, Outcome};
-use super::run::{Check, Checked, Life, NEW_TOKEN, Violation};
-use super::site::{Action, MACHINES, block_on};
-use super::state::DEFAULT;
+use super::model::Outcome;
+use super::operator::{Check, Checked, Life, NEW_TOKEN, Snapshot, Violation, rows};
+use super::site::Action;
+use super::state::{Change, DEFAULT};
 use keyraft_core::domain::{Feature, FeatureLevel, Release};
-use keyraft_node::member_client::Requests;
-use keyraft_protocol::{GroupStatus, typed};
-use std::collections::BTreeMap;
+use keyraft_protocol::GroupStatus;
 use std::time::Duration;
 
-/// The time for an election after a start. It is not waited for: a step may also meet a group without a primary.
-const START_PAUSE: Duration = Duration::from_millis(500);
-
-#[derive(Clone)]
-pub struct Machine {
-    /// The id of its member.
-    pub member: Option<String>,
-    pub is_running: bool,
-    /// True if its token may not fit its data directory.
-    pub may_lack_token: bool,
-    /// The newest feature level of its program.
-    pub level: FeatureLevel,
-    /// Since when its member has certainly applied every entry in one process, and so has the history of values.
-    pub steady_since: Option<Duration>,
-}
-
-impl Default for Machine {
-    fn default() -> Self {
-        Self {
-            member: None,
-            is_running: false,
-            may_lack_token: false,
-            level: Release::BUILT.newest_level,
-            steady_since: None,
-        }
-    }
-}
-
-/// The machines that can return to one moment, with what they had, and whether their tokens may not have fitted.
-pub type Snapshot = BTreeMap<usize, (Disk, bool)>;
-
 impl Life<'_> {
-    /// The machines that have a member.
-    pub fn members(&self) -> Vec<usize> {
-        (0..MACHINES).filter(|machine| self.machines[*machine].member.is_some()).collect()
-    }
-
-    pub fn running(&self) -> Vec<usize> {
-        (0..MACHINES).filter(|machine| self.machines[*machine].is_running).collect()
-    }
-
-    pub fn act(&mut self, machine: usize, action: Action<'_>) {
-        match action {
-            Action::Start => self.machines[machine].is_running = true,
-            Action::Stop | Action::Kill | Action::CutPower => self.machines[machine].is_running = false,
-            Action::Install(level) => self.machines[machine].level = level,
-            _ => {}
-        }
-        match action {
-            Action::Isolate(false) => {}
-            // Any member that lags may get the snapshot.
-            Action::Compact => self.machines.iter_mut().for_each(|one| one.steady_since = None),
-            _ => self.machines[machine].steady_since = None,
-        }
-        self.is_ok = false;
-        self.site.act(machine, action);
-    }
-
-    pub fn act_on(&mut self, machines: &[usize], action: Action<'_>) -> Checked {
-        let members = self.members().into_iter().filter(|machine| machines.contains(machine));
-        members.for_each(|machine| self.act(machine, action));
-        Ok(())
-    }
-
-    pub fn start(&mut self, machines: &[usize]) -> Checked {
-        let stopped = Vec::from_iter(machines.iter().copied().filter(|at| !self.machines[*at].is_running));
-        self.act_on(&stopped, Action::Start)?;
-        self.pause(if stopped.is_empty() { Duration::ZERO } else { START_PAUSE })
-    }
-
     pub fn interrupt(&mut self, machines: Vec<usize>, delay: Duration) -> Checked {
         self.interruption = Some((machines, delay));
         Ok(())
-    }
-
-    pub fn erase(&mut self, machine: usize) {
-        self.act(machine, Action::Kill);
-        self.act(machine, Action::Erase);
-        if self.site.is_simulated() {
-            self.act(machine, Action::Isolate(false));
-        }
-        self.forget_member(machine);
-    }
-
-    pub fn forget_member(&mut self, machine: usize) {
-        self.machines[machine] = Machine { level: self.machines[machine].level, ..Machine::default() };
-        self.model.disks[machine] = Disk::default();
-        self.snapshots.values_mut().for_each(|snapshot| drop(snapshot.remove(&machine)));
-    }
-
-    /// Gives an empty machine the newest program that any has.
-    pub fn install_newest(&mut self, machine: usize) {
-        let levels = self.machines.iter().map(|machine| machine.level);
-        self.act(machine, Action::Install(levels.max().unwrap_or_default()));
-    }
-
-    /// The status at the read index, if the member has a quorum.
-    pub fn latest_status(&mut self, at: usize) -> Option<GroupStatus> {
-        let socket = self.site.socket(at);
-        let member = Requests::new(&socket, self.patience(1));
-        block_on(self.site, member.request(typed::status_at_read_index())).ok()
-    }
-
-    /// `release` is `current` or `previous`.
-    pub fn init(&mut self, members: usize, is_locked: bool, release: &str) -> Checked {
-        if self.model.state().is_some() {
-            return Ok(());
-        }
-        let age = u16::from(release != "current");
-        let level = FeatureLevel(Release::BUILT.newest_level.0 - age);
-        (0..MACHINES).for_each(|machine| self.act(machine, Action::Install(level)));
-        let lock =
-            if is_locked { format!("--locked --accept-token {}", self.site.name(0)) } else { String::new() };
-        let created = self.command(0, &format!("init --recovery-key @recovery.pem {NEW_TOKEN} {lock}"));
-        self.machines[0].member =
-            created.or_else(|error| Check::Effects.fails(error))?["member"].as_str().map(Into::into);
-        self.model.begin_epoch(Model::initial());
-        self.start(&[0])?;
-        if !level.supports(Feature::Finality) {
-            // As the `setup` of those releases did.
-            self.command(0, "partition set default --keep-deleted 7d --timeout 30")
-                .or_else(|error| Check::Effects.fails(error))?;
-        }
-        self.bring_to_ok(members).map(drop)
     }
 
     pub fn join(&mut self, machine: usize, at: usize) -> Checked {
@@ -313,10 +190,30 @@ impl Life<'_> {
             // A disk can have an approval without the entry that has used it up.
             (self.approvals.is_later_approved, self.approvals.may_have_leftovers) = (None, true);
             self.watches.clear();
-            self.ring.restart();
+            // An object id can stand for two keys now, so the program with the key ring starts again.
+            self.ring.handle = None;
             self.mac = None;
             self.earlier_revisions.clear();
             self.count("disks rolled back");
+        }
+        Ok(())
+    }
+
+    /// Adds a client, and gives it to the member on `machine`.
+    pub fn add_machine_client(&mut self, at: usize, machine: usize, number: u32) -> Checked {
+        let is_supported =
+            self.confirmed.get(&at).is_some_and(|view| view.status.supports(Feature::ClientOrigins));
+        let Some(member) = self.machines[machine].member.clone().filter(|_| is_supported) else {
+            return Ok(());
+        };
+        // With its `m`, the id could be the name of another member.
+        let member = member.trim_start_matches('m');
+        let add = format!("client add host-{number} --out {}", self.new_file());
+        for line in [add, format!("client set host-{number} --machine {member}")] {
+            let execute = |life: &mut Self| life.command(at, &line).map(drop);
+            if self.change_by(at, &Change::OtherClient, true, execute)? != Outcome::Done {
+                break;
+            }
         }
         Ok(())
     }

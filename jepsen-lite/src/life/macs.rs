@@ -1,7 +1,7 @@
 //! A MAC in parts that stays open across other steps. Whether it continues at its member or is replayed at another one,
 //! it has to equal the MAC of one call.
 
-use super::run::{Check, Checked, Life};
+use super::operator::{Check, Checked, Life, OpenMac};
 use super::site::block_on;
 use super::state::{Key, Permissions, Place};
 use cryptoki_sys::CKM_AES_CMAC;
@@ -16,16 +16,6 @@ use keyraft_protocol::{ApiError, FailureKind, SecretBytes};
 /// The token gets the first part at once, and the second one after its acknowledgement.
 const FIRST_PARTS: [&[u8]; 2] = [b"the first part, ", b"the second one, "];
 const LAST_PART: &[u8] = b"and the last";
-
-pub struct OpenMac {
-    stream: Stream,
-    object: ObjectId,
-    /// The value of the key.
-    value: u32,
-    partition: String,
-    /// What one call makes of all parts.
-    expected: Vec<u8>,
-}
 
 type Objects<'a> = ObjectClient<Requests<'a>>;
 

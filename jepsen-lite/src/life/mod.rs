@@ -15,35 +15,43 @@
 //! A new feature is one row in `operations.rs`. [`coverage`] fails for a command or a request that no step uses, unless it
 //! lists the reason.
 
-mod approvals; // rules, and commands that wait for them
-mod backups; // backups, restores and new cluster epochs
-mod ceremonies; // locking and ceremonies
-mod changes; // the steps that the model predicts
-mod checks; // what must hold after every step
+// A module uses only those of the groups before it, and of its own group.
 pub mod coverage; // which commands and requests are drawn
-mod declared; // `apply` and `export`
-mod generator; // draws the next step
-mod guards; // ways around the guards of a key
-mod machine_clients; // clients that end with a member
-mod machines; // kills, rollbacks, joins, removals and upgrades
-mod macs; // a MAC in parts, with real members only
 mod model; // the states that the group may be in (pure)
-mod operations; // the table of all operations
-mod peers; // members that leave, or are replaced with a join secret
-mod recovery_keys; // changes the recovery keys, and chooses the right one
-mod repair; // does what docs/how-to/recover.md says
-mod revocations; // what was reported as final holds everywhere
-mod ring; // a key ring of the library, with real members only
-mod run; // one life
-mod script; // steps as text (pure)
+mod recovery_keys; // the operator's three recovery keys
 mod site; // where the members run
 mod state; // keys, partitions and roles, and their changes (pure)
-mod values; // puts, deletes, reads and watches of values
+mod step; // an operation's name and arguments (pure)
+
+mod approvers; // who approves requests
+mod operator; // what the operator knows, its commands, and actions on machines
 mod view; // reads the state of one member by using it
 
-pub use run::{Check, Counts, Progress, Steps, Violation, live};
-pub use script::{Script, Step, shrink};
+mod checks; // what must hold after every step
+mod revocations; // what was reported as final holds everywhere
+
+mod approvals; // rules, and commands that wait for them
+mod backups; // backups, restores and new cluster epochs
+mod ceremonies; // locking, ceremonies, and changes of the recovery keys
+mod changes; // the steps that the model predicts
+mod declared; // `apply` and `export`
+mod machines; // kills, rollbacks, joins, removals and upgrades
+mod macs; // a MAC in parts, with real members only
+mod peers; // new groups, and members that leave or are replaced with a join secret
+mod repair; // does what docs/how-to/recover.md says
+mod ring; // a key ring of the library, with real members only
+mod values; // puts, deletes, reads and watches of values
+
+mod generator; // draws the next step
+mod operations; // the table of all operations
+mod run; // one life
+mod script; // lives as text (pure)
+
+pub use operator::{Check, Counts, Progress, Violation};
+pub use run::{Steps, live};
+pub use script::{Script, shrink};
 pub use site::{Action, MACHINES, Site, block_on};
+pub use step::Step;
 
 /// The names of the operations that the simulation executes.
 pub fn operation_names() -> impl Iterator<Item = &'static str> {

@@ -1,12 +1,12 @@
 //! All operations of a life. A new feature adds a row here and, if it changes what the model knows, a
 //! [`Change`](super::state::Change).
 
+use super::operator::{Checked, Life};
 use super::peers::Loss;
-use super::run::{Checked, Life};
-use super::script::Argument::{self, *};
-use super::script::Step;
 use super::site::Action;
 use super::state::{self, Change};
+use super::step::Argument::{self, *};
+use super::step::Step;
 use keyraft_core::domain::ClientRole;
 use std::time::Duration;
 
@@ -41,6 +41,10 @@ pub struct Operation {
     pub weight: u64,
     pub arguments: &'static [Argument],
     pub run: fn(&mut Life<'_>, &Step) -> Checked,
+}
+
+pub fn named(name: &str) -> Option<&'static Operation> {
+    OPERATIONS.iter().find(|operation| operation.name == name)
 }
 
 macro_rules! operations {

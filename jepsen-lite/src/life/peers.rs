@@ -1,10 +1,10 @@
-//! Machines that form a group with a join secret, leave it, and come back.
+//! How a group begins, and machines that join it with a join secret, leave it, and come back.
 
 use super::model::Model;
+use super::operator::{Check, Checked, Life, NEW_TOKEN};
 use super::revocations::is_made_but_not_final;
-use super::run::{Check, Checked, Life, NEW_TOKEN};
 use super::site::{Action, MACHINES};
-use keyraft_core::domain::Release;
+use keyraft_core::domain::{Feature, FeatureLevel, Release};
 use std::time::Duration;
 
 /// What a machine loses before it joins again.
@@ -15,6 +15,29 @@ pub enum Loss {
 }
 
 impl Life<'_> {
+    /// `release` is `current` or `previous`.
+    pub fn init(&mut self, members: usize, is_locked: bool, release: &str) -> Checked {
+        if self.model.state().is_some() {
+            return Ok(());
+        }
+        let age = u16::from(release != "current");
+        let level = FeatureLevel(Release::BUILT.newest_level.0 - age);
+        (0..MACHINES).for_each(|machine| self.act(machine, Action::Install(level)));
+        let lock =
+            if is_locked { format!("--locked --accept-token {}", self.site.name(0)) } else { String::new() };
+        let created = self.command(0, &format!("init --recovery-key @recovery.pem {NEW_TOKEN} {lock}"));
+        self.machines[0].member =
+            created.or_else(|error| Check::Effects.fails(error))?["member"].as_str().map(Into::into);
+        self.model.begin_epoch(Model::initial());
+        self.start(&[0])?;
+        if !level.supports(Feature::Finality) {
+            // As the `setup` of those releases did.
+            self.command(0, "partition set default --keep-deleted 7d --timeout 30")
+                .or_else(|error| Check::Effects.fails(error))?;
+        }
+        self.bring_to_ok(members).map(drop)
+    }
+
     /// Begins a life with machines that all start at once.
     pub fn form(&mut self, peers: usize, is_locked: bool) -> Checked {
         if self.model.state().is_some() {

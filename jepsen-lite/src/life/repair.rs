@@ -1,10 +1,9 @@
 //! Ends all faults, and does what docs/how-to/recover.md says until `status` says OK. Then it gets back every
 //! acknowledged key of which a copy is left.
 
-use super::checks::rows;
 use super::model::Outcome;
+use super::operator::{Check, Checked, Life, rows};
 use super::revocations::undeclared;
-use super::run::{Check, Checked, Life};
 use super::site::{Action, MACHINES};
 use super::state::{Change, DEFAULT, Key, Place};
 use serde_json::Value;

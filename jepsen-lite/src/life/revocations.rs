@@ -1,9 +1,9 @@
 //! A revocation that was reported as final holds at every member: also at one that is isolated, was down, or was removed.
 
-use super::run::{Check, Checked, Life};
+use super::operator::{Check, Checked, Life};
 use super::site::{Action, block_on};
 use super::state::{Change, Place};
-use super::view::encrypt;
+use crate::observations::encrypt;
 use futures::future::join_all;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{Feature, MemberId, ObjectId};

@@ -1,31 +1,18 @@
 //! A program that keeps one key ring of the library open. For the model, its versions are keys of the default partition.
 
-use super::run::{Check, Checked, Life};
-use super::state::{Change, DEFAULT, Key, Permissions, Place};
+use super::operator::{Check, Checked, Life, Ring};
+use super::state::{
+    Change, DEFAULT, Key, Permissions, Place, RING, place_of_version, predictable, version_in,
+};
 use keyraft::blocking::{Group, KeyRing};
 use keyraft::{Error, KeySpec, KeyVersion};
 use keyraft_node::exit::{CommandError, Exit};
 use std::path::PathBuf;
 
 const NAME: &str = "life";
-/// The labels of its versions begin with this and a slash.
-const ID: &str = "key-ring/life";
 const ASSOCIATED_DATA: &[u8] = b"a row";
 
-#[derive(Default)]
-pub struct Ring {
-    /// It outlives failovers and restores, and remembers the versions.
-    handle: Option<KeyRing>,
-    /// Each with the value of its key, and its plaintext.
-    ciphertexts: Vec<(Vec<u8>, u32, [u8; 4])>,
-}
-
 impl Ring {
-    /// After a rollback, an object id can stand for two keys, so the program starts again.
-    pub fn restart(&mut self) {
-        self.handle = None;
-    }
-
     fn open(&mut self, sockets: &[PathBuf]) -> Result<&KeyRing, Error> {
         let ring = self.handle.take().map_or_else(|| Group::connect(sockets)?.find_key_ring(NAME), Ok)?;
         Ok(self.handle.insert(ring))
@@ -40,20 +27,6 @@ impl Ring {
     }
 }
 
-/// The number of a version. None for the label of another key.
-pub fn number_in(label: &str) -> Option<u32> {
-    label.strip_prefix(ID)?.strip_prefix("/v")?.split('-').next()?.parse().ok()
-}
-
-/// A label as the model has it, which is without the random part of a version.
-pub fn predictable(label: String) -> String {
-    number_in(&label).map_or(label, |number| place_of(number).label)
-}
-
-fn place_of(number: u32) -> Place {
-    Place { partition: DEFAULT.into(), label: format!("{ID}/v{number}") }
-}
-
 fn as_command_error(error: Error) -> CommandError {
     match error {
         Error::Undecided(why) => CommandError::new(Exit::TryAgain, why, "the change may still happen"),
@@ -66,14 +39,14 @@ impl Life<'_> {
     /// Changes the ring, encrypts `serial`, and decrypts all ciphertexts. `serial` is also the value of a new version.
     pub fn ring_step(&mut self, at: usize, verb: &str, serial: u32) -> Checked {
         let Some(keys) = self.certain_keys(at) else { return Ok(()) };
-        let mut numbers = Vec::from_iter(keys.iter().filter_map(|key| number_in(&key.place.label)));
+        let mut numbers = Vec::from_iter(keys.iter().filter_map(|key| version_in(&key.place.label)));
         numbers.sort_unstable();
         let sockets = self.site.socket_paths();
         match (verb, &numbers[..]) {
             ("rotate", _) => {
                 self.values.generate(serial);
                 self.values.next_version = serial;
-                let place = place_of(numbers.last().map_or(1, |newest| newest + 1));
+                let place = place_of_version(numbers.last().map_or(1, |newest| newest + 1));
                 let key = Key { place, value: serial, protected: false, permits: Permissions::USUAL };
                 let line =
                     format!("key-ring {} {NAME}", if numbers.is_empty() { "create" } else { "rotate" });
@@ -92,21 +65,18 @@ impl Life<'_> {
                     let retired = life.ring.open(&sockets).and_then(|ring| ring.retire_below(next));
                     retired.map(drop).map_err(as_command_error)
                 };
-                self.change_by(at, &Change::Delete { place: place_of(oldest), force: false }, true, retire)?;
+                self.change_by(
+                    at,
+                    &Change::Delete { place: place_of_version(oldest), force: false },
+                    true,
+                    retire,
+                )?;
             }
             ("restore", _) => self.restore_version(at)?,
             _ => {}
         }
         self.check()?;
         self.certain_keys(at).map_or(Ok(()), |keys| self.use_ring(&sockets, &keys, serial))
-    }
-
-    /// The group's keys, if every member that the library can reach has the same, and no change is in progress.
-    pub fn certain_keys(&self, at: usize) -> Option<Vec<Key>> {
-        let is_certain = self.running().iter().all(|machine| self.confirmed.contains_key(machine))
-            && !self.model.may_have_forked
-            && self.model.undecided() == 0;
-        self.confirmed.get(&at).filter(|_| is_certain).map(|view| view.state.keys.clone())
     }
 
     /// Restores a retired version that is kept.
@@ -128,12 +98,12 @@ impl Life<'_> {
     /// Processes on a busy machine can be too slow, so any call may be unavailable or undecided.
     fn use_ring(&mut self, sockets: &[PathBuf], keys: &[Key], serial: u32) -> Checked {
         let exists = |value: u32| keys.iter().any(|key| key.value == value);
-        let is_empty = keys.iter().all(|key| number_in(&key.place.label).is_none());
+        let is_empty = keys.iter().all(|key| version_in(&key.place.label).is_none());
         let plaintext = serial.to_be_bytes();
         match self.ring.open(sockets).and_then(|ring| ring.encrypt(&plaintext, ASSOCIATED_DATA)) {
             Ok(ciphertext) => {
                 let version = KeyVersion::of(&ciphertext).or_else(|error| Check::Effects.fails(error))?;
-                let value = self.values.versions.borrow().get(&format!("{ID}/{version}")).copied();
+                let value = self.values.versions.borrow().get(&format!("{RING}/{version}")).copied();
                 let Some(value) = value.filter(|value| exists(*value)) else {
                     return Check::Effects
                         .fails(format!("the key ring encrypts with {version}, which does not exist"));

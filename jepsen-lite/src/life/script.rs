@@ -1,102 +1,9 @@
-//! Steps as text, and the search for a shorter script that fails too. Pure.
+//! Lives as text, and the search for a shorter script that fails too. Pure.
 
-use super::operations::{OPERATIONS, Operation};
-use super::site::MACHINES;
-use super::state::Place;
+use super::operations::named;
+use super::step::Step;
 use std::fmt;
 use std::str::FromStr;
-
-/// The kind of a step's argument, which also says how it is drawn.
-#[derive(Clone, Copy, Debug)]
-pub enum Argument {
-    /// A machine whose member runs, such as `m2`. Otherwise the step is skipped.
-    Running,
-    /// A machine with a member. Otherwise the step is skipped.
-    Member,
-    /// A machine without a member. Otherwise the step is skipped.
-    Empty,
-    /// Any machine.
-    Machine,
-    /// Machines such as `m0,m2`. Those without a member are left out.
-    Members,
-    /// A place such as `default/k3`.
-    Key,
-    DeletedKey,
-    /// A key of the backup that the previous argument names.
-    KeyOfBackup,
-    Partition,
-    /// The number of the PIN of the partition that the previous argument names.
-    Pin,
-    /// A number that no other step has, for a key's value, a backup or a snapshot.
-    Serial,
-    Backup,
-    Snapshot,
-    Below(u64),
-    OneOf(&'static [&'static str]),
-}
-
-fn parse_machine(word: &str) -> Option<usize> {
-    word.strip_prefix('m')?.parse().ok().filter(|machine| *machine < MACHINES)
-}
-
-fn is_name(word: &str) -> bool {
-    word.starts_with(|c: char| c.is_ascii_lowercase())
-        && word.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit())
-}
-
-impl Argument {
-    fn accepts(self, word: &str) -> bool {
-        match self {
-            Self::Running | Self::Member | Self::Empty | Self::Machine => parse_machine(word).is_some(),
-            Self::Members => word.split(',').all(|one| parse_machine(one).is_some()),
-            Self::Key | Self::DeletedKey | Self::KeyOfBackup => {
-                word.split_once('/').is_some_and(|(partition, label)| is_name(partition) && is_name(label))
-            }
-            Self::Partition => is_name(word),
-            Self::Pin | Self::Serial | Self::Backup | Self::Snapshot => word.parse::<u16>().is_ok(),
-            Self::Below(bound) => word.parse::<u64>().is_ok_and(|number| number < bound),
-            Self::OneOf(words) => words.contains(&word),
-        }
-    }
-}
-
-/// An operation with its arguments: one line of a script.
-#[derive(Clone)]
-pub struct Step {
-    pub(super) operation: &'static Operation,
-    words: Vec<String>,
-}
-
-/// The arguments were checked when the step was parsed.
-impl Step {
-    pub(super) fn word(&self, at: usize) -> &str {
-        &self.words[at]
-    }
-
-    pub(super) fn number(&self, at: usize) -> u32 {
-        self.words[at].parse().expect("is a number")
-    }
-
-    pub(super) fn machine(&self, at: usize) -> usize {
-        parse_machine(&self.words[at]).expect("is a machine")
-    }
-
-    pub(super) fn machines(&self, at: usize) -> Vec<usize> {
-        self.words[at].split(',').filter_map(parse_machine).collect()
-    }
-
-    pub(super) fn place(&self, at: usize) -> Place {
-        let (partition, label) = self.words[at].split_once('/').expect("is a place");
-        Place { partition: partition.into(), label: label.into() }
-    }
-}
-
-impl fmt::Display for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.operation.name)?;
-        self.words.iter().try_for_each(|word| write!(f, " {word}"))
-    }
-}
 
 impl FromStr for Step {
     type Err = String;
@@ -104,13 +11,12 @@ impl FromStr for Step {
     fn from_str(line: &str) -> Result<Self, String> {
         let mut words = line.split_whitespace();
         let name = words.next().unwrap_or_default();
-        let operation = OPERATIONS.iter().find(|operation| operation.name == name);
-        let operation = operation.ok_or_else(|| format!("'{line}': there is no operation '{name}'"))?;
+        let operation = named(name).ok_or_else(|| format!("'{line}': there is no operation '{name}'"))?;
         let (words, kinds) = (Vec::from_iter(words.map(String::from)), operation.arguments);
         if words.len() != kinds.len() || !kinds.iter().zip(&words).all(|(kind, word)| kind.accepts(word)) {
             return Err(format!("'{line}': the arguments of '{name}' are {kinds:?}"));
         }
-        Ok(Self { operation, words })
+        Ok(Self { name: operation.name, words })
     }
 }
 

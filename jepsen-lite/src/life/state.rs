@@ -1,10 +1,13 @@
 //! Which keys exist, with which values, what was put, and who may do what. Pure.
 
+use crate::op::Condition;
 use derive_more::Display;
 use keyraft_core::domain::{ClientRole, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const DEFAULT: &str = PartitionId::DEFAULT_NAME;
+/// The labels of the key ring's versions begin with this and a slash.
+pub const RING: &str = "key-ring/life";
 
 /// Where commands find a key, or what was put.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,17 +80,6 @@ pub struct State {
     pub rules: BTreeSet<Option<String>>,
 }
 
-/// The condition of a put or a delete. Within a cluster epoch, each content has one revision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Condition {
-    Always,
-    Absent,
-    /// The revision of this content.
-    Has(u32),
-    /// A revision that was replaced, or is from an earlier epoch.
-    Never,
-}
-
 #[derive(Clone, Debug)]
 pub enum Change {
     Create(Key),
@@ -147,6 +139,20 @@ pub enum Change {
         pin: u32,
         change: Box<Change>,
     },
+}
+
+/// The number of a key ring's version. None for the label of another key.
+pub fn version_in(label: &str) -> Option<u32> {
+    label.strip_prefix(RING)?.strip_prefix("/v")?.split('-').next()?.parse().ok()
+}
+
+/// A label as the model has it, which is without the random part of a version.
+pub fn predictable(label: String) -> String {
+    version_in(&label).map_or(label, |number| place_of_version(number).label)
+}
+
+pub fn place_of_version(number: u32) -> Place {
+    Place { partition: DEFAULT.into(), label: format!("{RING}/v{number}") }
 }
 
 /// The position of the only key at a place.
@@ -276,12 +282,9 @@ impl State {
                 let keeps_deleted = self.partitions.get(&place.partition)?.keeps_deleted;
                 let before = self.contents.remove(place);
                 require(content.or(before).is_some() && !self.protected_contents.contains(place))?;
-                require(match *condition {
-                    Condition::Always => true,
-                    Condition::Absent => before.is_none(),
-                    Condition::Has(content) => before == Some(content),
-                    Condition::Never => false,
-                })?;
+                // Within a cluster epoch, each content has one revision. So a step names the content for the current revision,
+                // and a revision only if that was replaced.
+                require(condition.holds(before.map(u64::from), None))?;
                 self.contents.extend(content.map(|content| (place.clone(), content)));
                 let is_kept = keeps_deleted && content.is_none();
                 self.deleted_contents.extend(is_kept.then(|| place.clone()));
@@ -393,5 +396,42 @@ impl State {
             .chain(self.is_application_suspended.then(|| "a suspended application".into()))
             .chain(self.is_approver_suspended.then(|| "a suspended approver".into()))
             .collect()
+    }
+
+    pub fn is_guarded(&self, partition: &str) -> bool {
+        self.rules.contains(&None) || self.rules.contains(&Some(partition.into()))
+    }
+
+    /// True if an operator must not make this change alone.
+    pub fn demands_approval(&self, change: &Change) -> bool {
+        let partition = match change {
+            Change::GetValue(place) => &place.partition,
+            _ if self.after(change).as_ref() == Some(self) => return false,
+            Change::SetRule(..) | Change::SuspendApprover(false) => return !self.rules.is_empty(),
+            Change::Delete { place, .. }
+            | Change::Purge(place)
+            | Change::Protect(place, false)
+            | Change::Move { from: place, .. }
+            | Change::Lock(place)
+            | Change::Restrict(place)
+            | Change::ProtectValue(place, false)
+            | Change::MoveValue(place, _) => &place.partition,
+            Change::WriteValue { place, .. } if self.contents.contains_key(place) => &place.partition,
+            Change::DeletePartition(name) | Change::KeepDeleted(name, false) => name,
+            Change::SetPin(name, _) if self.partitions.get(name).is_some_and(|it| it.pin.is_some()) => name,
+            Change::SetRole(name, client, role)
+                if self.partitions.get(name).is_some_and(|it| it.roles.get(client) < role.as_ref()) =>
+            {
+                name
+            }
+            Change::AddApplication => DEFAULT,
+            Change::ResumeApplication => {
+                let mut granted =
+                    self.partitions.iter().filter(|(_, it)| it.roles.contains_key(&Client::Application));
+                return granted.any(|(name, _)| self.is_guarded(name));
+            }
+            _ => return false,
+        };
+        self.is_guarded(partition)
     }
 }

@@ -1,13 +1,15 @@
 //! Puts, deletes, reads and watches of values. Each content is a number that no other put has.
 
 use super::model::Versions;
-use super::run::{Check, Checked, Life};
-use super::script::Step;
+use super::operator::{Check, Checked, Life, Watch, Write};
 use super::site::block_on;
-use super::state::{Change, Condition, Place};
+use super::state::{Change, Place};
+use super::step::Step;
 use super::view::{content_of, pin};
+use crate::op::{Call, Condition, Ending, Op};
+use crate::workload::values::send;
 use keyraft_client::objects::ValueError;
-use keyraft_core::domain::{Generation, PartitionId, Revision};
+use keyraft_core::domain::Revision;
 use keyraft_core::limits::{RETIRED_GENERATIONS_MAX, VALUE_HISTORY_MAX_AGE, VALUE_MAX_BYTES};
 use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::{Objects, Requests};
@@ -16,26 +18,6 @@ use keyraft_protocol::{
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// The revision of a write, the value's name, and its new content.
-type Write = (Revision, String, Option<u32>);
-
-/// A program that keeps a copy of a partition's values.
-pub struct Watch {
-    partition: PartitionId,
-    revision: Revision,
-    /// When it has reached that revision.
-    since: Duration,
-    /// No later change is in an envelope of an earlier generation.
-    generation: Generation,
-    contents: BTreeMap<String, u32>,
-    /// The acknowledged writes that it has still to see.
-    due: Vec<Write>,
-    /// True once a new cluster epoch has begun.
-    pub is_foreign: bool,
-    /// True once the user may have been granted the partition anew, and so must not see the changes up to then.
-    pub precedes_grant: bool,
-}
 
 /// Who makes a call, and where.
 #[derive(Clone, Copy)]
@@ -114,7 +96,7 @@ impl Life<'_> {
     }
 
     /// The condition with this name, for the model and for the member. None if the life knows no such revision.
-    fn condition(&mut self, at: usize, place: &Place, name: &str) -> Option<(Condition, ValueCondition)> {
+    fn condition(&mut self, at: usize, place: &Place, name: &str) -> Option<[Condition; 2]> {
         // After a rollback, a revision can stand for two contents.
         let view = self.confirmed.get(&at).filter(|_| !self.model.may_have_forked);
         let current =
@@ -125,13 +107,14 @@ impl Life<'_> {
             None => self.earlier_revisions.get(place).copied(),
         };
         match name {
-            "always" => Some((Condition::Always, ValueCondition::Always)),
-            "if-absent" => Some((Condition::Absent, ValueCondition::IfAbsent)),
-            "if-current" => current
-                .map(|(revision, content)| (Condition::Has(content), ValueCondition::IfRevision(revision))),
+            "always" => Some([Condition::Always; 2]),
+            "if-absent" => Some([Condition::Absent; 2]),
+            "if-current" => current.map(|(revision, content)| {
+                [Condition::Content(content.into()), Condition::Revision(revision.0)]
+            }),
             _ => earlier
                 .filter(|earlier| is_known && current.is_none_or(|(revision, _)| revision != *earlier))
-                .map(|earlier| (Condition::Never, ValueCondition::IfRevision(earlier))),
+                .map(|earlier| [Condition::Revision(earlier.0); 2]),
         }
     }
 
@@ -146,26 +129,20 @@ impl Life<'_> {
     ) -> Checked {
         let caller = Caller::of(step, pin);
         let place = caller.place(name);
-        let Some((condition, sent)) = self.condition(caller.at, &place, condition) else { return Ok(()) };
+        let Some([condition, sent]) = self.condition(caller.at, &place, condition) else { return Ok(()) };
         self.values.has_contents = true;
         self.values.approvers.contents.get_mut().clear();
         let change = Change::WriteValue { place: place.clone(), content, condition };
-        let written = match (pin, content) {
-            (Some(_), Some(number)) => {
-                let data = SecretBytes(number.to_string().into_bytes().into());
-                let put = async |objects: Objects<'_>| objects.put_value(name, data, sent).await;
-                self.predicted_call(caller, change, put)?
-            }
-            (Some(_), None) => {
-                let revision =
-                    if let ValueCondition::IfRevision(revision) = sent { Some(revision) } else { None };
-                let delete = async |objects: Objects<'_>| {
-                    let deleted = objects.delete_value(name, revision).await?;
-                    deleted.ok_or(ValueError::ConditionFailed { current: None })
+        let written = match pin {
+            Some(_) => {
+                let call = Call::new(Op::WriteValue(content.map(u64::from), sent), name, None);
+                let write = async |objects: Objects<'_>| match send(&objects, &call).await? {
+                    Ending::Written(revision) => Ok(Revision(revision)),
+                    _ => Err(ValueError::ConditionFailed { current: None }),
                 };
-                self.predicted_call(caller, change, delete)?
+                self.predicted_call(caller, change, write)?
             }
-            (None, _) => {
+            None => {
                 let (line, mut revision) = (self.write_command(&place, content, sent), None);
                 self.value_change(caller.at, &change, |life| {
                     life.command(caller.at, &line).map(|output| revision = output["revision"].as_u64())
@@ -179,7 +156,7 @@ impl Life<'_> {
             if let Some(watch) = self.watches.get_mut(caller.partition) {
                 watch.due.push((revision, name.into(), content));
             }
-        } else if condition == Condition::Never {
+        } else if matches!(condition, Condition::Revision(_)) {
             self.count("earlier revisions refused");
         }
         Ok(())
@@ -204,16 +181,16 @@ impl Life<'_> {
         Ok(())
     }
 
-    fn write_command(&mut self, place: &Place, content: Option<u32>, condition: ValueCondition) -> String {
+    fn write_command(&mut self, place: &Place, content: Option<u32>, condition: Condition) -> String {
         let verb = content.map_or("delete".into(), |number| {
             let file = self.new_file();
             self.write(&file, number.to_string().as_bytes());
             format!("put --in {file}")
         });
         let condition = match condition {
-            ValueCondition::Always => String::new(),
-            ValueCondition::IfAbsent => "--if-absent".into(),
-            ValueCondition::IfRevision(revision) => format!("--if-revision {revision}"),
+            Condition::Always | Condition::Content(_) => String::new(),
+            Condition::Absent => "--if-absent".into(),
+            Condition::Revision(revision) => format!("--if-revision {revision}"),
         };
         format!("value {verb} {} --partition {} {condition}", place.label, place.partition)
     }

@@ -1,16 +1,15 @@
 //! Reads the state of one member: its keys by using them, its values, and the user's roles by trying them.
 
-use super::approvals::Approvers;
-use super::machine_clients::MachineClients;
-use super::ring;
-use super::state::{Client, Key, Partition, Permissions, Place, State};
+use super::approvers::Approvers;
+use super::state::{Client, Key, Partition, Permissions, Place, State, predictable, version_in};
+use crate::observations::{BLOCK, encrypt};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, UnboundCipherKey};
-use cryptoki_sys::{CKM_AES_ECB, CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED, CKR_USER_NOT_LOGGED_IN};
+use cryptoki_sys::{CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED, CKR_USER_NOT_LOGGED_IN};
 use futures::future::try_join_all;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Attributes, ClientId, ClientRole, Mechanism, ObjectClass, ObjectId,
-    PartitionId, Principal, RequestId, Resource, Revision, RuleScope, UseKind,
+    AttributeType, AttributeValue, Attributes, ClientId, ClientRole, MemberId, Name, ObjectClass, ObjectId,
+    PartitionId, Principal, RequestId, Resource, Revision, RuleScope,
 };
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{
@@ -20,7 +19,6 @@ use keyraft_protocol::{
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub const BLOCK: [u8; 16] = *b"sixteen bytes ..";
 /// The number of a value that no step has created.
 const UNKNOWN: u32 = u32::MAX;
 
@@ -61,7 +59,7 @@ impl Values {
 
     pub fn number(&self, label: &str, ciphertext: Vec<u8>) -> u32 {
         *self.known.borrow_mut().entry(ciphertext).or_insert_with(|| {
-            let number = match ring::number_in(label) {
+            let number = match version_in(label) {
                 Some(_) => Some(*self.versions.borrow_mut().entry(label.into()).or_insert(self.next_version)),
                 None => label.strip_prefix('k').and_then(|number| number.parse().ok()),
             };
@@ -69,6 +67,9 @@ impl Values {
         })
     }
 }
+
+/// Each client that belongs to a machine, with the member there.
+pub type MachineClients = BTreeMap<Name, MemberId>;
 
 /// What a member holds.
 pub struct View {
@@ -99,11 +100,6 @@ pub fn pin(number: u32) -> Vec<u8> {
 /// The number that a put has stored.
 pub fn content_of(data: &SecretBytes) -> u32 {
     String::from_utf8_lossy(&data.0).parse().unwrap_or(UNKNOWN)
-}
-
-pub async fn encrypt(objects: &ObjectClient<Requests<'_>>, key: ObjectId) -> Result<Vec<u8>, ApiError> {
-    let (mechanism, data) = (Mechanism::plain(CKM_AES_ECB), SecretBytes(BLOCK.to_vec().into()));
-    Ok(objects.use_key(key, UseKind::Encrypt, mechanism, data).await?.0.0.to_vec())
 }
 
 /// True for [`Client::Application`]. The other clients with certificates belong to machines.
@@ -189,7 +185,7 @@ async fn read_partition(
         false => encrypt(&objects, key).await,
     };
     let ciphertexts = try_join_all(listed.iter().map(|key| use_key(key.object))).await?;
-    let place = |label: String| Place { partition: row.name.to_string(), label: ring::predictable(label) };
+    let place = |label: String| Place { partition: row.name.to_string(), label: predictable(label) };
     let keys = listed.iter().zip(ciphertexts).map(|(key, ciphertext)| {
         let label = String::from_utf8_lossy(key.bytes(AttributeType::LABEL).unwrap_or_default()).into_owned();
         let (value, protected) = (values.number(&label, ciphertext), protected.contains(&key.object));

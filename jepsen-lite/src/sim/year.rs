@@ -15,7 +15,7 @@ use crate::rng::Rng;
 use crate::workload::mark;
 use keyraft_client::failover::GroupClient;
 use keyraft_client::objects::{NewObject, ObjectClient};
-use keyraft_core::domain::{Attributes, KeyAlgorithm, Options, ServiceMode};
+use keyraft_core::domain::{Attributes, KeyAlgorithm, ObjectId, Options, ServiceMode};
 use keyraft_core::limits::OVERALL;
 use keyraft_protocol::{SecretBytes, typed};
 use std::collections::BTreeMap;
@@ -145,7 +145,7 @@ impl Year {
                 let key = NewObject::Generated(KeyAlgorithm::Aes { bits: 256 });
                 objects.create(&key, &Attributes::new()).await.map(|rows| (objects, rows))
             })?;
-            applications.push((objects, rows.first().ok_or("no key was created")?.object.0));
+            applications.push((objects, rows.first().ok_or("no key was created")?.object));
         }
         let (applications, measurement): (Arc<[_]>, _) = (applications.into(), self.measurement.clone());
         self.simulation.client_host.spawn(async move {
@@ -233,7 +233,7 @@ impl Year {
 }
 
 /// An application, and its key.
-type Application = (ObjectClient<GroupClient<NetworkIo>>, u64);
+type Application = (ObjectClient<GroupClient<NetworkIo>>, ObjectId);
 
 async fn measure_interval(applications: Arc<[Application]>, measurement: Arc<Mutex<Measurement>>) {
     let began = tokio::time::Instant::now();
