@@ -15,7 +15,7 @@ pub const TICK: Duration = Duration::from_millis(1);
 pub struct Host {
     runtime: Option<Runtime>,
     paused: bool,
-    /// The ticks that have passed while it was paused.
+    /// The ticks that have passed while it was paused, or had no task.
     missed: u32,
     /// The release that its processes claim to be, if it is not the built one.
     pub release: Option<Release>,
@@ -61,7 +61,8 @@ impl Host {
     /// Advances the clock by one tick.
     pub fn step(&mut self) {
         let Some(runtime) = &self.runtime else { return };
-        if self.paused {
+        // Without a task nothing can happen, and an idle tick costs as much as a message.
+        if self.paused || runtime.metrics().num_alive_tasks() == 0 {
             self.missed += 1;
             return;
         }

@@ -1,10 +1,10 @@
-//! The machines of a life in the simulation. A command for a running member is the program's own code, with a
+//! The simulated machines of lives, scripts and scenarios. A command for a running member is the program's own code, with a
 //! simulated socket. One for a stopped member calls the engine as the program does, with the simulated disk.
 
 use super::ceremonies::recovery_key;
 use super::host::Host;
 use super::leaks::PlaintextSearch;
-use super::machine::{MemberCommand, SavedMachine, subject};
+use super::machine::{Machine, MemberCommand, SavedMachine, subject};
 use super::peers::{Links, SimJoinConnector, machine_at};
 use super::simulation::{Simulation, send_as, send_operator_request};
 use crate::life::coverage::{self, Coverage};
@@ -31,7 +31,7 @@ use keyraft_node::output::CommandOutput;
 use keyraft_protocol::{ApiError, FailureKind};
 use keyraft_token::RecoveryKey;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -43,9 +43,12 @@ const FILES: &str = "the simulation's directory is writable";
 /// The result of a command for a stopped member: its warnings.
 type Offline = Result<Vec<String>, Box<dyn Error + Send + Sync>>;
 
-/// A simulation for [`crate::life::live`].
 pub struct SimulatedSite {
-    simulation: Simulation,
+    pub simulation: Simulation,
+    search: Arc<PlaintextSearch>,
+    isolated: BTreeSet<usize>,
+    /// The links that are cut besides those of isolated machines.
+    cut_links: BTreeSet<(usize, usize)>,
     dir: PathBuf,
     snapshots: BTreeMap<(usize, String), SavedMachine>,
     /// When machines are to be killed.
@@ -104,11 +107,45 @@ impl SimulatedSite {
     /// # Errors
     /// The system cannot create a runtime or a directory.
     pub fn new(seed: u64, dir: &Path) -> Result<Self, String> {
+        Self::with_machines(MACHINES, seed, dir)
+    }
+
+    pub fn with_machines(count: usize, seed: u64, dir: &Path) -> Result<Self, String> {
         let search = Arc::new(PlaintextSearch::new(mark(seed)));
-        let simulation = Simulation::new(MACHINES, dir, &mut Rng::new(seed), &search)?;
-        let site = Self { simulation, dir: dir.into(), snapshots: BTreeMap::new(), kills: BTreeMap::new() };
+        let simulation = Simulation::new(count, dir, &mut Rng::new(seed), &search)?;
+        let (isolated, cut_links, snapshots, kills) = Default::default();
+        let site = Self { simulation, search, isolated, cut_links, dir: dir.into(), snapshots, kills };
         std::fs::create_dir(site.dir()).map_err(|error| error.to_string())?;
         Ok(site)
+    }
+
+    /// Adds an empty machine.
+    pub fn add_machine(&mut self) -> usize {
+        let Simulation { machines, network, segment, .. } = &mut self.simulation;
+        machines
+            .push(Machine::new(machines.len(), &self.dir, network, segment, &self.search).expect(RUNTIME));
+        machines.len() - 1
+    }
+
+    /// Cuts the links between two sets of machines. Applications are at [`super::parts::OUTSIDE`].
+    pub fn cut(&mut self, one: &[usize], other: &[usize]) {
+        self.cut_links.extend(one.iter().flat_map(|a| other.iter().flat_map(|b| [(*a, *b), (*b, *a)])));
+        self.update_links();
+    }
+
+    /// Restores all links.
+    pub fn heal(&mut self) {
+        (self.isolated, self.cut_links) = Default::default();
+        self.update_links();
+    }
+
+    fn update_links(&self) {
+        let others = |one: usize| (0..self.simulation.machines.len()).filter(move |other| *other != one);
+        let links = self
+            .isolated
+            .iter()
+            .flat_map(|&one| others(one).flat_map(move |other| [(one, other), (other, one)]));
+        self.simulation.network.set_cut_links(&links.chain(self.cut_links.iter().copied()).collect());
     }
 
     /// Gives the machine's next member this name.
@@ -335,12 +372,9 @@ impl Site for SimulatedSite {
                 machine.disk.cut_power();
             }
             Action::Isolate(is_isolated) => {
-                machine.is_isolated = is_isolated;
-                let isolated =
-                    self.simulation.machines.iter().filter(|one| one.is_isolated).map(|one| one.index);
-                let links = isolated
-                    .flat_map(|one| (0..MACHINES).flat_map(move |other| [(one, other), (other, one)]));
-                self.simulation.network.set_cut_links(&links.filter(|(from, to)| from != to).collect());
+                self.isolated.remove(&index);
+                self.isolated.extend(is_isolated.then_some(index));
+                self.update_links();
             }
             Action::Compact => machine.send_command(MemberCommand::Snapshot),
             Action::Save(name) => {

@@ -17,8 +17,8 @@ use keyraft_core::limits::{
 use keyraft_custody::admission::{Domain, Invitation, JoinSecret};
 use keyraft_engine::formation::Formation;
 use keyraft_engine::member::{
-    Engine, Environment, Found, InitGroup, MemberConfig, RecoveryPlan, data_dir, find_group, init,
-    join_through, rejoin_through,
+    Engine, Environment, Found, InitGroup, MemberConfig, data_dir, find_group, init, join_through,
+    rejoin_through,
 };
 use keyraft_engine::raft::Timings;
 use keyraft_engine::raft::model_disk::ModelDisk;
@@ -67,8 +67,6 @@ pub struct Machine {
     pub formation: Option<Formation>,
     /// With this, a process that finds no member gets one from its peers, like `setup --serve`.
     pub new_group: Option<InitGroup>,
-    /// True while a life has cut its links.
-    pub(super) is_isolated: bool,
     network: Network,
     segment: Segment,
     commands: Option<mpsc::UnboundedSender<MemberCommand>>,
@@ -167,7 +165,6 @@ impl Machine {
             host: Host::default(),
             formation: None,
             new_group: None,
-            is_isolated: false,
             network: network.clone(),
             segment: segment.clone(),
             commands: None,
@@ -326,20 +323,6 @@ impl Machine {
             })
             .await;
             result.map(drop).map_err(|error| error.to_string())
-        }
-    }
-
-    /// A task that continues without the other members.
-    pub fn force_quorum_task(&self) -> impl Future<Output = Result<(), String>> + Send + 'static {
-        let (config, disk) = (self.config.clone(), self.disk.clone());
-        let (network, index) = (self.network.clone(), self.index);
-        async move {
-            let (subject, log) = (subject(&config)?, disk.log().map_err(|error| error.to_string())?);
-            let plan = RecoveryPlan::examine_through(&config, log, disk.store(), |_, _, directory| {
-                Arc::new(Links::new(&network, index, subject, directory))
-            });
-            let plan = plan.await.map_err(|error| error.to_string())?;
-            plan.force_new_cluster(&config).await.map(drop).map_err(|error| error.to_string())
         }
     }
 

@@ -50,7 +50,7 @@ mod handshake; // what a listener checks
 mod host; // the clock and the tasks of a machine
 mod host_configs; // a host configuration that changes
 mod leaks; // searches for plaintext keys
-mod life_site; // the machines of a life
+mod life_site; // the machines of lives, scripts and scenarios
 mod machine; // the machine of a member
 mod member_logs; // the logs of the members
 mod network; // delivers requests between machines
@@ -77,16 +77,13 @@ pub mod parts {
     pub use super::application::PIN;
     pub use super::formation::{faults_of_peers, run_fault_round};
     pub use super::host::TICK;
-    pub use super::leaks::PlaintextSearch;
-    pub use super::machine::{Machine, MemberCommand, SYNC, SavedMachine};
+    pub use super::machine::{Machine, SYNC};
     pub use super::member_logs::start_logging;
     pub use super::network::{LATENCY_MS, LinkFault, Network, Route};
     pub use super::network_io::NetworkIo;
-    pub use super::peers::SimJoinConnector;
     pub use super::probes::record_final_state;
     pub use super::run::{form_with, in_simulation, wait_healthy};
     pub use super::shared::{OUTSIDE, lock};
-    pub use super::simulation::Simulation;
 }
 
 use crate::nemesis::Fault;

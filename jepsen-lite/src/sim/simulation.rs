@@ -57,7 +57,7 @@ impl Simulation {
         let network = Network::new(Rng::new(rng.below(u64::MAX)), search.clone());
         let segment = Segment::default();
         let mut client_host = Host::default();
-        client_host.start(std::future::pending())?;
+        client_host.start(async {})?;
         Ok(Self {
             machines: (0..machines)
                 .map(|index| Machine::new(index, dir, &network, &segment, search))

@@ -1,22 +1,13 @@
 //! Deleted keys that are kept: through rotations, snapshots, new primaries and wrong clocks.
 
 use crate::harness::*;
-use keyraft_core::domain::{ObjectId, PartitionChange, PartitionSettings};
+use keyraft_core::domain::ObjectId;
 use keyraft_core::limits::KEPT_CHECK_INTERVAL;
-use keyraft_jepsen_lite::sim::parts::MemberCommand;
-use keyraft_protocol::{Answer, ClientRequest, FailureKind, KeyManagement, KeyRef, SlotAnswer, SlotRequest};
+use keyraft_protocol::{Answer, FailureKind, KeyManagement, KeyRef, SlotAnswer, SlotRequest};
 use std::time::Duration;
 
-fn keep_for(group: &mut Group, seconds: u64) {
-    let (objects, name) = (group.socket(0).objects(), "default".parse().expect("is a name"));
-    let set =
-        PartitionChange::Set(PartitionSettings { keep_deleted_seconds: Some(seconds), ..Default::default() });
-    group.run(async move { objects.change_partition(&name, set).await }).expect("is set");
-}
-
 fn kept(group: &mut Group, at: usize) -> Vec<ObjectId> {
-    let objects = group.socket(at).objects();
-    group.run(async move { objects.deleted().await }).expect("lists").iter().map(|row| row.object).collect()
+    at!(group, at, |objects| objects.deleted()).expect("lists").iter().map(|row| row.object).collect()
 }
 
 fn restore(group: &mut Group, sequence: u64, key: ObjectId) -> Result<ObjectId, FailureKind> {
@@ -33,16 +24,15 @@ fn restore(group: &mut Group, sequence: u64, key: ObjectId) -> Result<ObjectId, 
 #[test]
 fn deleted_key_is_restored_once_after_a_rotation_a_snapshot_and_a_new_primary() {
     scenario(3, |group| {
-        keep_for(group, 3600);
+        group.keep_deleted(Duration::from_secs(3600));
         group.kill(2);
         let key = group.create(0, "ca");
         let ciphertext = group.use_at(0, key).expect("encrypts");
         group.delete(0, key);
         group.assert_keys(&[]);
-        let after = group.status(0).smk.current;
-        group.call(0, ClientRequest::RotateSmk { after }).expect("rotates");
+        group.rotate(0);
         group.wait_until(|group| group.status(0).smk.generations[0].objects == 0);
-        (0..2).for_each(|member| group.machine(member).send_command(MemberCommand::Snapshot));
+        group.act_on(0..2, Action::Compact);
         group.advance(KEPT_CHECK_INTERVAL);
         group.restart(2);
         group.wait_in_sync();
@@ -70,7 +60,7 @@ fn deleted_key_expires_on_time_whatever_the_date_of_the_primary_is() {
     const YEAR_MS: i64 = 365 * 86_400_000;
     scenario(3, |group| {
         let keep = Duration::from_secs(20);
-        keep_for(group, keep.as_secs());
+        group.keep_deleted(keep);
         let key = group.create(0, "ca");
         group.machine(0).skew.set_wall(-3 * YEAR_MS);
         let end = group.now() + keep;

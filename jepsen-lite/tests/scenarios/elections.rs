@@ -161,7 +161,7 @@ fn preferred_member_leads_until_an_operator_overrides_it() {
         group.make_primary(2);
         group.advance(latest);
         assert_eq!(group.primary(0), Some(2), "the operator's choice overrides the priority");
-        group.stop(2);
+        group.act(2, Action::Stop);
         group.restart(2);
         group.advance(latest);
         assert!(group.primary(0).is_some_and(|primary| primary != 2), "a restart ends the choice");

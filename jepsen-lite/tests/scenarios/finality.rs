@@ -3,7 +3,7 @@
 use crate::harness::*;
 use keyraft_core::domain::{
     GroupOption, IsolatedService, LogIndex, MachineState, ManagementChange, MemberId, ObjectId,
-    PartitionChange, PartitionSettings,
+    PartitionChange,
 };
 use keyraft_core::limits::{ISOLATION_GRACE, KEPT_AGING_INTERVAL, MEMBER_DEAD};
 use keyraft_jepsen_lite::sim::parts::PIN;
@@ -19,18 +19,8 @@ fn await_finality(group: &mut Group) -> Vec<MemberId> {
     group.call(0, ClientRequest::AwaitFinality(LogIndex(0))).map_or_else(lacking, |_| Vec::new())
 }
 
-fn change(group: &mut Group, change: PartitionChange) -> Result<(), ApiError> {
-    let (objects, name) = (group.socket(0).objects(), "default".parse().expect("is a name"));
-    group.run(async move { objects.change_partition(&name, change).await })
-}
-
-fn remove(group: &mut Group, member: usize) {
-    group.call(0, ClientRequest::RemoveMember(group.id(member))).expect("is removed");
-}
-
 fn is_kept(group: &mut Group, key: ObjectId) -> bool {
-    let objects = group.socket(0).objects();
-    group.run(async move { objects.find_deleted(key).await }).expect("is listed").is_some()
+    at!(group, 0, |objects| objects.find_deleted(key)).expect("is listed").is_some()
 }
 
 /// Cuts the power of a member, and starts it where nobody can tell it anything.
@@ -46,14 +36,16 @@ fn start_alone(group: &mut Group, member: usize) {
 fn deleted_key_is_kept_for_its_whole_time_after_an_isolated_member_has_stopped_using_it() {
     scenario(3, |group| {
         let time = 2 * KEPT_AGING_INTERVAL;
-        let settings = PartitionSettings { keep_deleted_seconds: Some(time.as_secs()), ..Default::default() };
-        change(group, PartitionChange::Set(settings)).expect("is set");
+        group.keep_deleted(time);
         let key = group.create(0, "key");
         group.assert_usable(&[key]);
         group.isolate(2);
         group.delete(0, key);
         assert_eq!(await_finality(group), [group.id(2)]);
-        assert_eq!(change(group, PartitionChange::Purge(vec![key])).map_err(lacking), Err(vec![group.id(2)]));
+        assert_eq!(
+            group.try_change_partition("default", PartitionChange::Purge(vec![key])).map_err(lacking),
+            Err(vec![group.id(2)])
+        );
         group.advance(2 * time);
         group.use_at(2, key).expect("is still used");
         assert!(is_kept(group, key));
@@ -89,7 +81,7 @@ fn with_fencing_the_end_of_a_lease_is_enough() {
         group.isolate(2);
         group.delete(0, key);
         assert_eq!(await_finality(group), []);
-        remove(group, 2);
+        group.remove(0, 2);
         assert_eq!(await_finality(group), []);
     });
 }
@@ -98,7 +90,7 @@ fn with_fencing_the_end_of_a_lease_is_enough() {
 fn member_that_answers_at_its_removal_never_serves_again() {
     scenario(3, |group| {
         let key = group.create(0, "key");
-        remove(group, 2);
+        group.remove(0, 2);
         assert_eq!(await_finality(group), []);
         start_alone(group, 2);
         assert_eq!(group.use_at(2, key), Err(FailureKind::NotInSync));
@@ -121,7 +113,7 @@ fn removal_of_an_isolated_member_is_final_only_with_a_statement() {
         let (key, removed) = (group.create(0, "key"), group.id(2));
         group.assert_usable(&[key]);
         group.isolate(2);
-        remove(group, 2);
+        group.remove(0, 2);
         group.delete(0, key);
         assert!(group.use_at(2, key).is_ok());
         assert_eq!(await_finality(group), [removed]);
@@ -137,7 +129,7 @@ fn removal_of_a_member_that_has_ended_is_not_final_because_it_can_be_started_aga
     scenario(3, |group| {
         let removed = group.id(2);
         group.kill(2);
-        remove(group, 2);
+        group.remove(0, 2);
         assert_eq!(await_finality(group), [removed]);
     });
 }
@@ -162,7 +154,7 @@ fn repeated_request_does_not_overwrite_a_newer_pin() {
 fn removal_of_an_unknown_client_fails_also_if_the_primary_is_replaced() {
     scenario(3, |group| {
         group.pause(0);
-        let removal = ClientRequest::RemoveClient("mistyped".parse().expect("is a name"));
+        let removal = ClientRequest::RemoveClient(name("mistyped"));
         assert_eq!(
             group.call(1, removal).map(drop).map_err(|failure| failure.kind),
             Err(FailureKind::NotFound)

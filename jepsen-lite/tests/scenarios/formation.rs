@@ -1,7 +1,6 @@
 //! Machines with the same configuration, which must never get two groups.
 
 use crate::harness::*;
-use crate::regressions::regression;
 use keyraft_core::domain::{GroupId, ObjectId, ServingRole};
 use keyraft_core::mutant::Mutant;
 use keyraft_custody::admission::Domain;
@@ -27,14 +26,14 @@ fn add_peers(group: &mut Group, count: usize) {
 
 fn form_three(group: &mut Group) -> ObjectId {
     add_peers(group, 3);
-    (0..3).for_each(|peer| group.start(peer));
+    group.act_on(0..3, Action::Start);
     group.wait_in_sync();
     group.create(0, "first")
 }
 
 fn lose_disk(group: &mut Group, peer: usize) {
     group.kill(peer);
-    group.machine(peer).reset(3).expect("has a new disk");
+    group.act(peer, Action::Erase);
 }
 
 fn group_on(group: &mut Group, peer: usize) -> Option<GroupId> {
@@ -69,7 +68,7 @@ fn founder_without_its_disk_and_its_network_waits_and_then_replaces_itself() {
 fn group_that_only_its_founder_knows_accepts_no_key() {
     regression(0, Mutant::ServeWhileForming, "a key would be lost", |group| {
         add_peers(group, 3);
-        (0..3).for_each(|peer| group.start(peer));
+        group.act_on(0..3, Action::Start);
         group.wait_until(|group| group_on(group, 0).is_some());
         group.isolate(0);
         group.advance(LONG);
@@ -93,7 +92,7 @@ fn any_peer_that_only_joins_prevents_a_new_group() {
         scenario(0, move |group| {
             add_peers(group, 3);
             group.machine(cautious).formation.as_mut().expect("has peers").only_join = true;
-            (0..3).for_each(|peer| group.start(peer));
+            group.act_on(0..3, Action::Start);
             group.advance(LONG);
             assert_eq!([0, 1, 2].map(|peer| group_on(group, peer)), [None; 3]);
         });
@@ -113,8 +112,7 @@ fn last_disk_prevents_a_new_group_and_continues_the_old_one() {
         group.kill(2);
         group.advance(LONG);
         assert_eq!([group_on(group, 0), group_on(group, 1)], [None, None]);
-        let force = group.machine(2).force_quorum_task();
-        assert_eq!(group.simulation.run_task_on(2, force, LONG), Ok(Some(Ok(()))));
+        group.force_quorum(2);
         group.start(2);
         group.wait_in_sync();
         group.assert_usable(&[key]);
@@ -125,7 +123,7 @@ fn last_disk_prevents_a_new_group_and_continues_the_old_one() {
 fn unused_group_that_has_formed_does_not_wait_for_a_further_peer() {
     scenario(0, |group| {
         add_peers(group, 3);
-        (0..3).for_each(|peer| group.start(peer));
+        group.act_on(0..3, Action::Start);
         group.wait_in_sync();
         group.advance(LONG);
         group.add_machine();

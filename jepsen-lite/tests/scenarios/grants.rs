@@ -2,7 +2,7 @@
 
 use crate::harness::*;
 use cryptoki_sys::{CKR_ACTION_PROHIBITED, CKR_OBJECT_HANDLE_INVALID, CKR_TOKEN_NOT_PRESENT};
-use keyraft_core::domain::PartitionChange::{self, Create, Grant, Move, Protect, Revoke, Unprotect};
+use keyraft_core::domain::PartitionChange::{Create, Grant, Move, Protect, Revoke, Unprotect};
 use keyraft_core::domain::{
     AutoRecovery, ClientRole, DirectChanges, GroupOption, IsolatedService, LoginMethod, ManagementChange,
     Name, PartitionId, PartitionSettings, Principal, Resource,
@@ -14,11 +14,6 @@ use keyraft_protocol::{ClientRequest, FailureKind, Role, SlotCall, SlotName, Slo
 use std::time::Duration;
 
 const REFUSED: Result<(), FailureKind> = Err(FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT });
-
-fn change(group: &mut Group, partition: &str, change: PartitionChange) {
-    let (objects, name) = (group.socket(0).objects(), partition.parse().expect("is a name"));
-    group.run(async move { objects.change_partition(&name, change).await }).expect("is changed");
-}
 
 fn call(group: &mut Group, at: usize, partition: u32) -> Result<(), FailureKind> {
     let call = SlotCall {
@@ -32,10 +27,10 @@ fn call(group: &mut Group, at: usize, partition: u32) -> Result<(), FailureKind>
 fn answered_grants_and_revocations_hold_at_every_member_that_serves() {
     scenario(3, |group| {
         let grant = || Grant(Principal::of_user(0), ClientRole::User);
-        change(group, "ca", Create(PartitionSettings::default()));
+        group.change_partition("ca", Create(PartitionSettings::default()));
         assert_eq!([0, 1, 2].map(|at| call(group, at, 1)), [REFUSED; 3]);
         group.isolate(2);
-        change(group, "ca", grant());
+        group.change_partition("ca", grant());
         let missed = Err(FailureKind::NotInSync);
         assert_eq!([0, 1, 2].map(|at| call(group, at, 1)), [Ok(()), Ok(()), missed.clone()]);
 
@@ -44,7 +39,7 @@ fn answered_grants_and_revocations_hold_at_every_member_that_serves() {
         group.set(GroupOption::IsolatedService(IsolatedService::Fence));
         group.wait_until(|group| call(group, 2, 1).is_ok());
         group.isolate(2);
-        change(group, "ca", Revoke(Principal::of_user(0)));
+        group.change_partition("ca", Revoke(Principal::of_user(0)));
         assert_eq!([2, 1, 0].map(|at| call(group, at, 1)), [missed, REFUSED, REFUSED]);
     });
 }
@@ -53,8 +48,8 @@ fn answered_grants_and_revocations_hold_at_every_member_that_serves() {
 fn revocation_waits_for_the_lease_of_a_member_that_is_readmitted_meanwhile() {
     fenced_scenario(|group| {
         group.set(GroupOption::AutoRecovery(AutoRecovery { retries: 0, interval_seconds: 1 }));
-        change(group, "ca", Create(PartitionSettings::default()));
-        change(group, "ca", Grant(Principal::of_user(0), ClientRole::User));
+        group.change_partition("ca", Create(PartitionSettings::default()));
+        group.change_partition("ca", Grant(Principal::of_user(0), ClientRole::User));
 
         // It leaves the in-sync set for an overdue key, unaware of that, with a fresh lease and a recent report.
         group.machine(2).token.set_hung(true);
@@ -151,8 +146,8 @@ fn removal_of_a_client_succeeds_if_the_primary_is_replaced_while_it_waits_for_a_
 fn repeated_revocation_is_final_with_fencing() {
     fenced_scenario(|group| {
         let client = Principal::of_user(7);
-        change(group, "ca", Create(PartitionSettings::default()));
-        change(group, "ca", Grant(client.clone(), ClientRole::User));
+        group.change_partition("ca", Create(PartitionSettings::default()));
+        group.change_partition("ca", Grant(client.clone(), ClientRole::User));
         let revoke = ManagementChange::Partition("ca".parse().expect("is a name"), Revoke(client));
         assert_final(group, Some(manage(1, revoke.clone())), manage(2, revoke), Err(FailureKind::NotFound));
     });
@@ -199,7 +194,7 @@ fn initialization_of_the_token_waits_for_deletions_in_progress() {
 #[test]
 fn deletion_in_progress_does_not_overtake_a_protection_or_a_move() {
     scenario(3, |group| {
-        change(group, "ca", Create(PartitionSettings::default()));
+        group.change_partition("ca", Create(PartitionSettings::default()));
         let [protected, moved] = ["protected", "moved"].map(|label| group.create(0, label));
         for (key, rescue, code) in [
             (protected, Protect(vec![protected]), CKR_ACTION_PROHIBITED),
@@ -208,7 +203,7 @@ fn deletion_in_progress_does_not_overtake_a_protection_or_a_move() {
             group.hold_at("delete.checked");
             let deletion = group.spawn(group.socket(0).delete(key));
             group.wait_held_at("delete.checked");
-            change(group, "default", rescue);
+            group.change_partition("default", rescue);
             group.release("delete.checked");
             assert_eq!(group.finish(deletion).map_err(|failure| failure.ckr()), Err(code));
         }
@@ -220,8 +215,8 @@ fn deletion_in_progress_does_not_overtake_a_protection_or_a_move() {
 fn quota_of_calls_slows_only_its_partition() {
     scenario(1, |group| {
         let settings = PartitionSettings { quotas: [(Resource::Calls, 5)].into(), ..Default::default() };
-        change(group, "slow", Create(settings));
-        change(group, "slow", Grant(Principal::of_user(0), ClientRole::User));
+        group.change_partition("slow", Create(settings));
+        group.change_partition("slow", Grant(Principal::of_user(0), ClientRole::User));
         group.wait_until(|group| call(group, 0, 0).is_ok());
         let [limited, other] = [1, 0].map(|partition| {
             group.timed(|group| (0..21).for_each(|_| call(group, 0, partition).expect("is answered"))).1
@@ -237,7 +232,7 @@ fn protection_and_moves_undo_a_deletion_in_a_members_own_slot() {
         group.set(GroupOption::DirectChanges(DirectChanges::Adopt));
         let keys = ["protected", "moved"].map(|label| group.create(0, label));
         let ticket = group.run(group.socket(1).login(Role::User, PIN, 1)).expect("logs in");
-        change(group, "ca", Create(PartitionSettings::default()));
+        group.change_partition("ca", Create(PartitionSettings::default()));
         for (sequence, object) in (2..).zip(keys) {
             let destroy =
                 first_attempt(Some(&ticket), SlotRequest::Destroy { change: change_id(sequence), object });
@@ -245,11 +240,11 @@ fn protection_and_moves_undo_a_deletion_in_a_members_own_slot() {
             group.use_at(1, object).expect_err("is missing there");
         }
         let move_to = |name: &str| Move(vec![keys[1]], name.parse().expect("is a name"));
-        change(group, "default", Protect(vec![keys[0]]));
-        change(group, "default", move_to("ca"));
+        group.change_partition("default", Protect(vec![keys[0]]));
+        group.change_partition("default", move_to("ca"));
         group.advance(2 * MEMBER_HEARTBEAT);
-        change(group, "default", Unprotect(vec![keys[0]]));
-        change(group, "ca", move_to("default"));
+        group.change_partition("default", Unprotect(vec![keys[0]]));
+        group.change_partition("ca", move_to("default"));
         group.assert_usable(&keys);
         group.call(0, ClientRequest::Synchronize).expect("synchronizes");
         group.assert_usable(&keys);

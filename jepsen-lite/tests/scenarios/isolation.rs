@@ -139,7 +139,7 @@ fn keys_stay_usable_without_a_quorum() {
         assert_within(time, QUORUM_WAIT - RETRY_PAUSE..=QUORUM_WAIT + ROUND_TRIP);
         assert_eq!(group.find(1, labelled("kept")), Ok(vec![key]));
         assert_eq!(group.find(1, labelled("other")), Err(FailureKind::NoQuorum), "it may exist");
-        group.stop(1);
+        group.act(1, Action::Stop);
         group.restart(1);
         let (by, time) = group.timed(|group| group.use_through(1, key));
         assert_eq!(by, Ok(1));

@@ -145,8 +145,7 @@ fn set_pin(partition: &str, role: Role, pin: &str, keep_old_seconds: u64) -> Cli
 }
 
 fn retire_generation(group: &mut Group) {
-    let after = group.status(0).smk.current;
-    group.call(0, ClientRequest::RotateSmk { after }).expect("rotates");
+    let after = group.rotate(0);
     group.wait_until(|group| group.status(0).smk.generations.iter().all(|row| row.generation > after));
 }
 
@@ -155,7 +154,7 @@ fn each_partition_has_its_own_pins_counters_and_logins() {
     scenario(3, |group| {
         let grant = PartitionChange::Grant(Principal::of_user(0), ClientRole::Officer);
         for (sequence, change) in [(1, PartitionChange::Create(PartitionSettings::default())), (2, grant)] {
-            let change = ManagementChange::Partition("ca".parse().expect("is a name"), change);
+            let change = ManagementChange::Partition(name("ca"), change);
             group.call(0, typed::manage(change_id(sequence), change).request).expect("is changed");
         }
         let in_ca = |group: &mut Group, call| {

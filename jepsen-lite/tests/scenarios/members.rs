@@ -2,20 +2,14 @@
 
 use crate::harness::*;
 use keyraft_client::objects::ObjectClient;
-use keyraft_core::domain::{HostConfig, ManagementChange, Name, Ports, Server};
+use keyraft_core::domain::{HostConfig, ManagementChange, Ports, Server};
 use keyraft_core::limits::*;
 use keyraft_custody::admission::Domain;
 use keyraft_jepsen_lite::sim::parts::{ClientConfig, PIN};
-use keyraft_protocol::ClientRequest;
 use std::sync::Arc;
 
 fn voters(group: &mut Group, at: usize) -> Vec<usize> {
     group.status(at).members.iter().filter(|row| row.voter).map(|row| group.index(row.member)).collect()
-}
-
-#[track_caller]
-fn remove(group: &mut Group, at: usize, member: usize) {
-    group.call(at, ClientRequest::RemoveMember(group.id(member))).expect("is removed");
 }
 
 #[test]
@@ -52,12 +46,12 @@ fn quorum_shrinks_with_each_removed_member() {
     scenario(4, |group| {
         let mut keys = vec![group.create(3, "before")];
         group.make_primary(1);
-        remove(group, 1, 0);
+        group.remove(1, 0);
         assert_eq!(voters(group, 1), [1, 2, 3]);
         group.kill(0);
         group.kill(3);
         keys.push(group.create(2, "two of three are a quorum"));
-        remove(group, 2, 3);
+        group.remove(2, 3);
         assert_eq!(voters(group, 1), [1, 2]);
         // A member that returns after its removal changes nothing.
         let term = group.status(1).term;
@@ -78,7 +72,7 @@ fn quorum_shrinks_with_each_removed_member() {
 fn idle_application_learns_of_its_only_server_from_the_other_members() {
     scenario(3, |group| {
         let (key, new) = (group.create(0, "key"), group.add_machine());
-        let name: Name = "only".parse().expect("is valid");
+        let name = name("only");
         let servers = vec![Server::Address { host: format!("m{new}"), ports: Ports::single(7400) }];
         let config = HostConfig { servers, ..HostConfig::default() };
         let (operator, change) =
@@ -95,7 +89,7 @@ fn idle_application_learns_of_its_only_server_from_the_other_members() {
         use_key(group).expect_err("its server does not run yet");
 
         group.make_primary(1);
-        remove(group, 1, 0);
+        group.remove(1, 0);
         group.kill(0);
         group.advance(OVERALL);
         let invitation = group.invite(1);
@@ -115,7 +109,7 @@ fn running_member_is_removed_while_another_is_down() {
     scenario(4, |group| {
         group.kill(3);
         group.make_primary(1);
-        remove(group, 1, 0);
+        group.remove(1, 0);
         group.kill(0);
         let key = group.create(1, "two of three are a quorum");
         group.assert_usable(&[key]);
@@ -127,7 +121,7 @@ fn removed_member_loses_its_access_even_at_the_price_of_the_quorum() {
     scenario(3, |group| {
         group.pause(1);
         group.advance(ROUND_TRIP);
-        remove(group, 0, 2);
+        group.remove(0, 2);
         assert_eq!(voters(group, 0), [0, 1]);
         group.resume(1);
         group.create(0, "the quorum is back");
@@ -137,8 +131,8 @@ fn removed_member_loses_its_access_even_at_the_price_of_the_quorum() {
 #[test]
 fn last_member_keeps_its_quorum_when_the_others_are_removed_at_once() {
     scenario(3, |group| {
-        (1..3).for_each(|member| remove(group, 0, member));
-        (1..3).for_each(|member| group.kill(member));
+        (1..3).for_each(|member| group.remove(0, member));
+        group.act_on(1..3, Action::Kill);
         let key = group.create(0, "alone");
         group.assert_usable(&[key]);
     });
@@ -147,12 +141,12 @@ fn last_member_keeps_its_quorum_when_the_others_are_removed_at_once() {
 #[test]
 fn member_with_a_restored_old_disk_is_detected_and_removed() {
     scenario(3, |group| {
-        group.stop(2);
+        group.act(2, Action::Stop);
         let (old, mut keys) = (group.machine(2).disk.copy(), vec![group.create(0, "absent")]);
         group.start(2);
         group.wait_in_sync();
         keys.push(group.create(0, "acknowledged"));
-        group.stop(2);
+        group.act(2, Action::Stop);
         group.machine(2).disk = old;
         group.restart(2);
         assert_within(group.wait_until(|group| group.status(1).members.len() == 2), ..=RECONNECT_MAX);
@@ -162,7 +156,7 @@ fn member_with_a_restored_old_disk_is_detected_and_removed() {
         keys.push(group.create(0, "continues"));
         let (former, invitation) = (group.id(2), group.invite(0));
         group.kill(2);
-        group.machine(2).reset(3).expect("is emptied");
+        group.act(2, Action::Erase);
         group.join(2, &invitation).expect("joins");
         group.start(2);
         group.wait_in_sync();
@@ -179,7 +173,7 @@ fn seven_of_nine_members_vote_and_learners_replace_lost_voters() {
         let before = voters(group, 0);
         assert_eq!(before.len(), VOTERS_MAX);
         group.kill(before[1]);
-        remove(group, 0, before[1]);
+        group.remove(0, before[1]);
         assert_within(
             group.wait_until(|group| voters(group, 0).len() == VOTERS_MAX),
             ..=MEMBER_HEARTBEAT + 4 * COMMIT,

@@ -3,25 +3,12 @@
 use crate::harness::*;
 use keyraft_core::domain::{AttributeType, AttributeValue};
 use keyraft_core::limits::*;
-use keyraft_core::mutant::{Mutant, MutantGuard};
+use keyraft_core::mutant::Mutant;
 use keyraft_jepsen_lite::history::{Event, Recorder};
 use keyraft_jepsen_lite::sim::entropy::elapsed;
 use keyraft_jepsen_lite::sim::parts::{TICK, record_final_state};
 use keyraft_protocol::{CreateMethod, FailureKind, KeyRef, Persistence, SlotRequest};
 use std::time::Duration;
-
-/// Runs a script that must pass, and that must fail with this message once its defect is put back.
-pub fn regression(members: usize, defect: Mutant, message: &str, script: fn(&mut Group)) {
-    scenario(members, script);
-    let with_defect = |group: &mut Group| {
-        let _defect = MutantGuard::begin(defect);
-        script(group);
-    };
-    for result in run_seeds(members, default_group(), with_defect) {
-        let output = result.expect_err("the script does not reach its defect");
-        assert!(output.contains(message), "{output}");
-    }
-}
 
 /// With openraft's default leader ids, a member would vote again for a candidate with a higher id.
 #[test]

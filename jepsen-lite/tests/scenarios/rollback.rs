@@ -1,7 +1,6 @@
 //! Two of three machines come back from snapshots, and the third has applied what they have forgotten.
 
 use crate::harness::*;
-use crate::regressions::regression;
 use keyraft_core::codec::{decode, encode};
 use keyraft_core::domain::{
     Generation, HistoryDigest, LeaveReason, LogIndex, ObjectDifference, ObjectId, PartitionChange, Position,
@@ -10,7 +9,7 @@ use keyraft_core::events::Event;
 use keyraft_core::limits::*;
 use keyraft_core::mutant::Mutant;
 use keyraft_engine::transport::Caller;
-use keyraft_jepsen_lite::sim::parts::{MemberCommand, OUTSIDE, Route, SYNC};
+use keyraft_jepsen_lite::sim::parts::{OUTSIDE, Route, SYNC};
 use keyraft_protocol::{
     Answer, ClientRequest, ConflictRequest, FailureKind, MemberRequest, Request, Response, Standing,
 };
@@ -48,7 +47,7 @@ fn roll_majority_back(
 ) -> (ObjectId, ObjectId) {
     let deleted = group.create(0, "deleted");
     group.advance(MEMBER_DEAD);
-    (0..3).for_each(|member| group.kill(member));
+    group.act_on(0..3, Action::Kill);
     let snapshots = [0, 1].map(|member| group.machine(member).disk.copy());
     start_majority(group, lost);
     group.restart(INTACT);
@@ -140,7 +139,7 @@ fn snapshot_of_another_history_is_refused() {
     scenario(3, |group| {
         let keys = roll_majority_back(group, (5, 8), false);
         (0..20).for_each(|number| _ = group.create(0, &format!("later-{number}")));
-        (0..INTACT).for_each(|member| group.machine(member).send_command(MemberCommand::Snapshot));
+        group.act_on(0..INTACT, Action::Compact);
         group.advance(MEMBER_DEAD);
         assert_conflict(group, keys);
     });
@@ -160,15 +159,13 @@ fn conflict_outlasts_restarts_and_holds_up_rotations_and_purges_until_the_remova
         let follower = 1 - group.primary(0).expect("is elected");
         group.make_primary(follower);
         let rotation = group.call(0, ClientRequest::RotateSmk { after: Generation(1) }).expect_err("waits");
-        let (objects, name) = (group.socket(0).objects(), "default".parse().expect("is a name"));
-        let purge = PartitionChange::Purge(vec![keys.1]);
         let purge =
-            group.run(async move { objects.change_partition(&name, purge).await }).expect_err("waits");
+            group.try_change_partition("default", PartitionChange::Purge(vec![keys.1])).expect_err("waits");
         for failure in [rotation, purge] {
             assert!(failure.message.contains("rotations and purges wait"), "{failure}");
             assert!(failure.message.contains("'keyraft check' lists what only it knows"), "{failure}");
         }
-        group.call(0, ClientRequest::RemoveMember(group.id(INTACT))).expect("is removed");
+        group.remove(0, INTACT);
         group.wait_until(|group| group.status(0).smk.current == Generation(2));
         assert_eq!(standing(group, 0).conflicts, []);
     });
@@ -179,18 +176,13 @@ fn forget<T>(group: &mut Group, lose: impl FnOnce(&mut Group) -> T) -> T {
     group.advance(MEMBER_DEAD);
     let members = group.running();
     members.iter().for_each(|member| group.kill(*member));
-    let snapshots = [0, 1].map(|member| {
-        let dir = group.machine(member).config.dir.with_extension("snapshot");
-        group.machine(member).save(dir).expect("is saved")
-    });
+    group.act_on(0..2, Action::Save("before"));
     members.iter().for_each(|member| group.restart(*member));
     group.wait_in_sync();
     let lost = lose(group);
     group.advance(MEMBER_DEAD);
     group.running().into_iter().for_each(|member| group.kill(member));
-    for (member, snapshot) in snapshots.iter().enumerate() {
-        group.machine(member).roll_back(snapshot, true).expect("is rolled back");
-    }
+    group.act_on(0..2, Action::RollBack { snapshot: "before", with_token: true });
     start_majority(group, 0);
     lost
 }
@@ -302,7 +294,7 @@ fn rolled_back_member_catches_up_from_the_intact_one() {
         group.restart(0);
         group.wait_in_sync();
         let key = group.create(0, "kept");
-        (0..3).for_each(|member| group.kill(member));
+        group.act_on(0..3, Action::Kill);
         snapshot.set_sync_time(SYNC);
         group.machine(0).disk = snapshot;
         [0, INTACT].into_iter().for_each(|member| group.restart(member));
@@ -334,7 +326,7 @@ fn restarted_member_that_no_primary_reaches_is_not_confirmed() {
 fn follower_of_a_primary_without_a_quorum_answers_at_once() {
     scenario(5, |group| {
         group.make_primary(0);
-        (2..5).for_each(|member| group.kill(member));
+        group.act_on(2..5, Action::Kill);
         group.advance(3 * MEMBER_DEAD + QUORUM_WAIT);
         let (standing, time) = group.timed(|group| standing(group, 1));
         assert!(standing.unconfirmed.is_some());

@@ -15,11 +15,6 @@ use std::time::Duration;
 /// In the order in which a rotation reaches them, so that one rotation is interrupted at all of them.
 const STEPS: &str = "generated installed imported saved rewrapped batch_committed unused retired forgotten";
 
-fn rotate(group: &mut Group) {
-    let after = group.status(0).smk.current;
-    group.call(1, ClientRequest::RotateSmk { after }).expect("rotates");
-}
-
 /// Asserts that exactly these generations stay live, and that the last one has all objects.
 #[track_caller]
 fn assert_generations(group: &mut Group, expected: &[u32]) {
@@ -37,7 +32,7 @@ fn rotation_delays_no_use_of_a_key() {
     scenario(3, |group| {
         let keys: Vec<_> = (0..=REWRAP_BATCH).map(|_| group.create(0, "key")).collect();
         let application = group.application(None, keys[0]);
-        rotate(group);
+        group.rotate(1);
         assert_generations(group, &[2]);
         assert_within(group.longest_call(&application), ..=ROUND_TRIP);
         group.assert_usable(&keys);
@@ -50,11 +45,11 @@ fn rotation_continues_after_a_kill_at_every_step() {
         let keys = ["one", "two"].map(|label| group.create(0, label));
         let points = STEPS.split(' ').map(|step| format!("rotation.{step}"));
         points.clone().for_each(|point| group.hold_at(&point));
-        group.stop(3);
-        group.call(0, ClientRequest::RemoveMember(group.id(3))).expect("is removed");
+        group.act(3, Action::Stop);
+        group.remove(0, 3);
         for point in points {
             group.wait_held_at(&point);
-            (0..3).for_each(|member| group.kill(member));
+            group.act_on(0..3, Action::Kill);
             group.release(&point);
             (0..3).for_each(|member| group.restart(member));
         }
@@ -76,12 +71,12 @@ fn absent_members_delay_retirement_and_catch_up() {
     scenario(3, |group| {
         let mut keys = vec![group.create(0, "key")];
         group.kill(2);
-        rotate(group);
+        group.rotate(1);
         // This one joins between two rotations, and is started after them.
         let (late, invitation) = (group.add_machine(), group.invite(0));
         group.join(late, &invitation).expect("joins");
         for _ in 0..2 {
-            rotate(group);
+            group.rotate(1);
             keys.push(group.create(0, "key"));
         }
         assert_generations(group, &[1, 2, 4]);
@@ -97,7 +92,7 @@ fn absent_members_delay_retirement_and_catch_up() {
 #[test]
 fn scheduled_rotation_begins_one_interval_after_the_last() {
     scenario(2, |group| {
-        rotate(group);
+        group.rotate(1);
         group.set(GroupOption::SmkRotation(RotationInterval(5)));
         let smk = group.status(0).smk;
         let due = smk.last.expect("has rotated").0.0 + 5_000;
@@ -120,8 +115,8 @@ fn inflate_uses(group: &mut Group) {
 
 fn restart_all(group: &mut Group) {
     group.advance(3 * USE_REPORT_PAUSE);
-    (0..3).for_each(|member| group.kill(member));
-    (0..3).for_each(|member| group.start(member));
+    group.act_on(0..3, Action::Kill);
+    group.act_on(0..3, Action::Start);
     group.wait_in_sync();
 }
 

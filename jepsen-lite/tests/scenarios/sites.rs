@@ -7,8 +7,8 @@ use crate::harness::*;
 use keyraft_client::balance::{Clusters, Ranking};
 use keyraft_client::failover::ClientOptions;
 use keyraft_core::domain::{
-    AddressChange, Cluster, GroupOption, HostConfig, IsolatedService, ManagementChange, Name, ObjectId,
-    Server, ServiceMode, ServingRole, VirtualAddress, WithoutQuorum,
+    AddressChange, Cluster, GroupOption, HostConfig, IsolatedService, ManagementChange, ObjectId, Server,
+    ServiceMode, ServingRole, VirtualAddress, WithoutQuorum,
 };
 use keyraft_core::limits::*;
 use keyraft_jepsen_lite::sim::parts::{ClientConfig, OUTSIDE};
@@ -65,7 +65,6 @@ fn install(group: &mut Group, key: ObjectId) -> Application {
             without_quorum: WithoutQuorum::Release,
         })));
     }
-    let name = |text: &str| text.parse::<Name>().expect("is valid");
     let places = SITES.iter().map(|(site, members)| (*site, &members[..])).chain([("third", &[STANDBY][..])]);
     let servers =
         |members: &[usize]| members.iter().map(|member| Server::Member(group.id(*member))).collect();

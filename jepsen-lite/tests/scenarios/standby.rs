@@ -151,8 +151,8 @@ fn group_recovers_by_itself_after_all_members_were_lost() {
         group.set_role(2, ServingRole::Standby);
         set_recovery(group, 0, 1);
         let key = group.create(0, "pay");
-        (0..3).for_each(|member| group.kill(member));
-        (0..3).for_each(|member| group.start(member));
+        group.act_on(0..3, Action::Kill);
+        group.act_on(0..3, Action::Start);
         assert_within(group.wait_until(|group| group.use_through(0, key).is_ok()), ..ISOLATION_GRACE);
         group.advance(2 * MEMBER_DEAD);
         assert!(group.status(0).members.iter().all(|row| row.in_sync));

@@ -1,7 +1,6 @@
 //! Values and their watches: through failovers, restarts, rotations, restores, and changes by other means.
 
 use crate::harness::*;
-use crate::regressions::regression;
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED,
     CKR_USER_NOT_LOGGED_IN,
@@ -14,8 +13,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits::*;
 use keyraft_core::mutant::Mutant;
-use keyraft_jepsen_lite::limits::RECOVERY_TIMEOUT;
-use keyraft_jepsen_lite::sim::parts::{ClientConfig, MemberCommand, PIN};
+use keyraft_jepsen_lite::sim::parts::{ClientConfig, PIN};
 use keyraft_protocol::Consistency::{self, Linearizable, Local};
 use keyraft_protocol::ValueCondition::{self, Always, IfAbsent, IfRevision};
 use keyraft_protocol::{
@@ -24,14 +22,6 @@ use keyraft_protocol::{
 };
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Runs one call of an operator at a member.
-macro_rules! at {
-    ($group:expr, $member:expr, |$objects:ident| $call:expr) => {{
-        let $objects = $group.socket($member).objects();
-        $group.run(async move { $call.await })
-    }};
-}
 
 fn put_if(
     group: &mut Group,
@@ -105,11 +95,6 @@ fn shown(changes: &[ValueChange]) -> Vec<String> {
     changes.iter().map(|change| format!("{} {}", change.name, text(change))).collect()
 }
 
-fn change(group: &mut Group, partition: &'static str, change: PartitionChange) {
-    let name = partition.parse().expect("is a name");
-    at!(group, 0, |objects| objects.change_partition(&name, change)).expect("is changed");
-}
-
 fn data_object(name: &str, text: &str) -> (NewObject, Attributes) {
     let mut attributes = labelled(name);
     attributes.insert(A::PRIVATE, V::Bool(true));
@@ -127,7 +112,7 @@ fn object_of(group: &mut Group, name: &'static str) -> ObjectId {
 
 /// Restarts members from a checkpoint, so that they have no history.
 fn restart_without_history(group: &mut Group, members: &[usize]) {
-    members.iter().for_each(|member| group.machine(*member).send_command(MemberCommand::Snapshot));
+    members.iter().for_each(|member| group.act(*member, Action::Compact));
     group.advance(KEPT_CHECK_INTERVAL);
     members.iter().for_each(|member| group.kill(*member));
     members.iter().for_each(|member| group.restart(*member));
@@ -248,9 +233,8 @@ fn pages_of_listings_and_watches_end_within_an_entry() {
 #[test]
 fn changes_of_data_objects_are_changes_of_values() {
     scenario(3, |group| {
-        let keep = PartitionSettings { keep_deleted_seconds: Some(3600), ..Default::default() };
-        change(group, "default", PartitionChange::Set(keep));
-        change(group, "ca", Create(PartitionSettings::default()));
+        group.keep_deleted(Duration::from_secs(3600));
+        group.change_partition("ca", Create(PartitionSettings::default()));
         let start = put(group, "a", "put");
         let object = object_of(group, "a");
         assert_eq!(group.find(1, labelled("a")), Ok(vec![object]));
@@ -264,7 +248,7 @@ fn changes_of_data_objects_are_changes_of_values() {
         assert_eq!(group.find(1, labelled("b")), Ok(Vec::new()));
         let restored = at!(group, 0, |objects| objects.restore(&[twin])).expect("is restored")[0];
 
-        change(group, "default", Protect(vec![restored]));
+        group.change_partition("default", Protect(vec![restored]));
         let (data, mut attributes) = data_object("b", "fixed");
         attributes.extend([(A::MODIFIABLE, V::Bool(false)), (A::DESTROYABLE, V::Bool(false))]);
         create(group, (data, attributes));
@@ -274,21 +258,21 @@ fn changes_of_data_objects_are_changes_of_values() {
             assert_eq!(deleted.map_err(kind_of), refusal(CKR_ACTION_PROHIBITED));
         };
         assert_prohibited(group);
-        change(group, "default", Unprotect(vec![restored]));
+        group.change_partition("default", Unprotect(vec![restored]));
         assert_prohibited(group);
         let seen = watch(group, "", start);
         assert_eq!(shown(&seen), ["a set", "a deleted", "b set", "b twin", "b deleted", "b twin", "b fixed"]);
 
         let before_move = put(group, "moved", "m");
         let moved = object_of(group, "moved");
-        change(group, "default", Move(vec![moved], "ca".parse().expect("is a name")));
+        group.change_partition("default", Move(vec![moved], "ca".parse().expect("is a name")));
         let left = watch(group, "", before_move);
         assert_eq!(shown(&left), ["moved deleted"]);
         let ca = group.socket(1).objects().in_partition(PartitionId(1));
         let arrived = group.run(async move { ca.get_value("moved", Linearizable).await }).expect("reads");
         assert_eq!(arrived.map(|value| value.revision), Some(left[0].revision));
 
-        change(group, "default", Purge(vec![object]));
+        group.change_partition("default", Purge(vec![object]));
         assert_eq!(changes(group, 1, "", start.into()), Err(ValueError::TooOld(start)));
         assert_eq!(shown(&watch(group, "", seen[2].revision)).len(), 6);
     });
@@ -298,8 +282,7 @@ fn changes_of_data_objects_are_changes_of_values() {
 fn rotation_changes_no_revision_and_ends_no_watch() {
     scenario(3, |group| {
         let (first, second) = (put(group, "a", "one"), put(group, "a", "two"));
-        let after = group.status(0).smk.current;
-        group.call(0, ClientRequest::RotateSmk { after }).expect("rotates");
+        group.rotate(0);
         group.wait_until(|group| group.status(0).smk.generations.len() == 1);
         assert_eq!(shown(&watch(group, "", first)), ["a two"]);
         restart_without_history(group, &[2]);
@@ -334,14 +317,8 @@ fn revisions_from_before_a_forced_quorum_are_refused() {
     scenario(3, |group| {
         let old = put(group, "a", "one");
         assert_value(group, "a", Some(("one", old)));
-        (0..3).for_each(|member| group.kill(member));
-        let force = group.machine(0).force_quorum_task();
-        group
-            .simulation
-            .run_task_on(0, force, RECOVERY_TIMEOUT)
-            .expect("runs")
-            .expect("ends")
-            .expect("succeeds");
+        group.act_on(0..3, Action::Kill);
+        group.force_quorum(0);
         group.restart(0);
         group.wait_until(|group| read(group, 0, "a", Linearizable).is_ok());
         let (_, new) = read(group, 0, "a", Linearizable).expect("reads").expect("has survived");
@@ -449,11 +426,14 @@ fn logins_roles_and_quotas_apply_and_a_revoked_watcher_sees_nothing_more() {
         assert_eq!(anonymous.map(drop).map_err(|failure| failure.kind), refusal(CKR_USER_NOT_LOGGED_IN));
 
         let quotas = [(Resource::Objects, 1)].into();
-        change(group, "default", PartitionChange::Set(PartitionSettings { quotas, ..Default::default() }));
+        group.change_partition(
+            "default",
+            PartitionChange::Set(PartitionSettings { quotas, ..Default::default() }),
+        );
         let start = put(group, "a", "one");
         assert_eq!(put_if(group, 1, "b", "", Always).map_err(kind_of), refusal(CKR_DEVICE_MEMORY));
 
-        change(group, "default", Grant(Principal::of_user(0), ClientRole::User));
+        group.change_partition("default", Grant(Principal::of_user(0), ClientRole::User));
         let user = Arc::new(group.socket(1).objects().with_pin(secret(PIN)));
         let writer = user.clone();
         let refused = group.run(async move { writer.put_value("a", secret(""), Always).await });
@@ -474,7 +454,7 @@ fn logins_roles_and_quotas_apply_and_a_revoked_watcher_sees_nothing_more() {
         assert_within(time, ..=COMMIT);
 
         let waiting = wait(group, second);
-        change(group, "default", Revoke(Principal::of_user(0)));
+        group.change_partition("default", Revoke(Principal::of_user(0)));
         put(group, "a", "three");
         assert_eq!(group.finish(waiting).map_err(kind_of), refusal(CKR_TOKEN_NOT_PRESENT));
     });
@@ -483,9 +463,9 @@ fn logins_roles_and_quotas_apply_and_a_revoked_watcher_sees_nothing_more() {
 #[test]
 fn damaged_envelope_stops_only_the_values_of_its_partition_until_it_is_repaired() {
     scenario(1, |group| {
-        change(group, "ca", Create(PartitionSettings::default()));
+        group.change_partition("ca", Create(PartitionSettings::default()));
         let (revision, object) = (put(group, "a", "one"), object_of(group, "a"));
-        group.machine(0).send_command(MemberCommand::Snapshot);
+        group.act(0, Action::Compact);
         group.advance(KEPT_CHECK_INTERVAL);
         let key = ContentKey { object, version: Version(1), generation: Generation(1) };
         let store = group.machine(0).disk.store();

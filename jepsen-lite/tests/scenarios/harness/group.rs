@@ -2,13 +2,11 @@
 
 use keyraft_core::domain::MemberId;
 use keyraft_engine::member::InitGroup;
+use keyraft_jepsen_lite::life::{Action, Site};
 use keyraft_jepsen_lite::limits::RECOVERY_TIMEOUT;
-use keyraft_jepsen_lite::rng::Rng;
-use keyraft_jepsen_lite::sim::parts::{self, Machine, PlaintextSearch, Simulation, TICK};
-use keyraft_jepsen_lite::workload::mark;
-use std::collections::BTreeSet;
+use keyraft_jepsen_lite::sim::SimulatedSite;
+use keyraft_jepsen_lite::sim::parts::{self, Machine, TICK};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -19,27 +17,31 @@ fn path(file: &str) -> PathBuf {
     PathBuf::from(std::env::var_os(PAUSE_DIR).expect("is set")).join(file)
 }
 
-/// A simulated group.
-pub struct Group {
-    pub simulation: Simulation,
-    cut_links: BTreeSet<(usize, usize)>,
-    dir: PathBuf,
-    search: Arc<PlaintextSearch>,
+/// A simulated group, on the machines that lives and scripts use too.
+pub struct Group(SimulatedSite);
+
+impl std::ops::Deref for Group {
+    type Target = SimulatedSite;
+
+    fn deref(&self) -> &SimulatedSite {
+        &self.0
+    }
+}
+
+impl std::ops::DerefMut for Group {
+    fn deref_mut(&mut self) -> &mut SimulatedSite {
+        &mut self.0
+    }
 }
 
 impl Group {
     pub(super) fn form(members: usize, init: InitGroup, seed: u64, dir: &Path) -> Result<Self, String> {
         parts::start_logging(&path(""))?;
-        let search = Arc::new(PlaintextSearch::new(mark(seed)));
-        let mut simulation = Simulation::new(members, dir, &mut Rng::new(seed), &search)?;
+        let mut site = SimulatedSite::with_machines(members, seed, dir)?;
         if members > 0 {
-            parts::form_with(&mut simulation, init)?;
+            parts::form_with(&mut site.simulation, init)?;
         }
-        Ok(Self { simulation, cut_links: BTreeSet::new(), dir: dir.into(), search })
-    }
-
-    pub fn now(&self) -> Duration {
-        self.simulation.now()
+        Ok(Self(site))
     }
 
     pub fn advance(&mut self, time: Duration) {
@@ -97,15 +99,6 @@ impl Group {
         &mut self.simulation.machines[member]
     }
 
-    /// Adds a machine that is no member yet.
-    pub fn add_machine(&mut self) -> usize {
-        let Simulation { machines, network, segment, .. } = &mut self.simulation;
-        machines.push(
-            Machine::new(machines.len(), &self.dir, network, segment, &self.search).expect("is created"),
-        );
-        machines.len() - 1
-    }
-
     /// Lets a machine join. Its member is not started.
     pub fn join(&mut self, machine: usize, invitation: &str) -> Result<(), String> {
         let join = self.machine(machine).join_task(invitation.into());
@@ -129,20 +122,22 @@ impl Group {
             .collect()
     }
 
+    pub fn act_on(&mut self, members: impl IntoIterator<Item = usize>, action: Action<'_>) {
+        members.into_iter().for_each(|member| self.act(member, action));
+    }
+
     pub fn start(&mut self, member: usize) {
-        let now = self.now();
-        self.machine(member).start(now).expect("starts");
+        self.act(member, Action::Start);
     }
 
-    /// Like SIGKILL: the others see its connections close.
+    /// The others see its connections close.
     pub fn kill(&mut self, member: usize) {
-        self.machine(member).kill();
+        self.act(member, Action::Kill);
     }
 
-    /// Like SIGTERM. Waits for the end of the process.
-    pub fn stop(&mut self, member: usize) {
-        self.machine(member).shut_down();
-        self.wait_until(|group| !group.machine(member).is_running());
+    /// Lets a killed member continue without the others.
+    pub fn force_quorum(&mut self, member: usize) {
+        self.command(member, &["force-quorum".into(), "--discard-other-members".into()]).expect("succeeds");
     }
 
     /// Like SIGSTOP.
@@ -154,22 +149,9 @@ impl Group {
         self.machine(member).pause(false);
     }
 
-    /// Cuts the links between two sets of machines. Applications are at [`parts::OUTSIDE`].
-    pub fn cut(&mut self, one: &[usize], other: &[usize]) {
-        self.cut_links.extend(one.iter().flat_map(|a| other.iter().flat_map(|b| [(*a, *b), (*b, *a)])));
-        self.simulation.network.set_cut_links(&self.cut_links);
-    }
-
     /// Cuts a member off from the others. Applications and operators still reach it.
     pub fn isolate(&mut self, member: usize) {
-        let others: Vec<_> = (0..self.simulation.machines.len()).filter(|other| *other != member).collect();
-        self.cut(&[member], &others);
-    }
-
-    /// Restores all links.
-    pub fn heal(&mut self) {
-        self.cut_links.clear();
-        self.simulation.network.set_cut_links(&self.cut_links);
+        self.act(member, Action::Isolate(true));
     }
 
     /// Every task that reaches this failpoint waits there until [`Group::release`].

@@ -6,6 +6,7 @@ mod operator; // requests to one member
 mod process; // one process for each seed
 
 pub use group::Group;
+pub use keyraft_jepsen_lite::life::{Action, Site};
 pub use load::*;
 pub use operator::*;
 pub use process::*;

@@ -5,8 +5,8 @@ use cryptoki_sys::CKM_AES_ECB;
 use keyraft_client::objects::{NewObject, ObjectClient, SendRequest};
 use keyraft_core::codec::{decode, encode};
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Attributes, ClientId, GroupOption, KeyAlgorithm, LogIndex, Mechanism,
-    MemberId, ObjectId, RequestId, ServingRole, UseKind,
+    AttributeType, AttributeValue, Attributes, ClientId, Generation, GroupOption, KeyAlgorithm, LogIndex,
+    Mechanism, MemberId, Name, ObjectId, PartitionChange, PartitionSettings, RequestId, ServingRole, UseKind,
 };
 use keyraft_core::limits::{FRAME_MAX_BYTES, OVERALL};
 use keyraft_engine::transport::{Caller, random_bytes};
@@ -20,6 +20,19 @@ use keyraft_protocol::{
 pub const AES: NewObject = NewObject::Generated(KeyAlgorithm::Aes { bits: 256 });
 /// One block of AES.
 pub const BLOCK: &str = "sixteen bytes ..";
+
+/// Runs one call of an operator at a member.
+macro_rules! at {
+    ($group:expr, $member:expr, |$objects:ident| $call:expr) => {{
+        let $objects = $group.socket($member).objects();
+        $group.run(async move { $call.await })
+    }};
+}
+pub(crate) use at;
+
+pub fn name(text: &str) -> Name {
+    text.parse().expect("is a name")
+}
 
 pub fn secret(text: &str) -> SecretBytes {
     SecretBytes(text.as_bytes().to_vec().into())
@@ -180,6 +193,36 @@ impl Group {
     #[track_caller]
     pub fn set_role(&mut self, member: usize, serving_role: ServingRole) {
         self.change(ClientRequest::SetServingRole { member: self.id(member), serving_role });
+    }
+
+    pub fn try_change_partition(&mut self, partition: &str, change: PartitionChange) -> Result<(), ApiError> {
+        let name = name(partition);
+        at!(self, 0, |objects| objects.change_partition(&name, change))
+    }
+
+    #[track_caller]
+    pub fn change_partition(&mut self, partition: &str, change: PartitionChange) {
+        self.try_change_partition(partition, change).expect("is changed");
+    }
+
+    /// Keeps the deleted objects of `default` for this time.
+    #[track_caller]
+    pub fn keep_deleted(&mut self, time: std::time::Duration) {
+        let settings = PartitionSettings { keep_deleted_seconds: Some(time.as_secs()), ..Default::default() };
+        self.change_partition("default", PartitionChange::Set(settings));
+    }
+
+    /// Begins a rotation, and returns the generation that it replaces.
+    #[track_caller]
+    pub fn rotate(&mut self, at: usize) -> Generation {
+        let after = self.status(0).smk.current;
+        self.call(at, ClientRequest::RotateSmk { after }).expect("rotates");
+        after
+    }
+
+    #[track_caller]
+    pub fn remove(&mut self, at: usize, member: usize) {
+        self.call(at, ClientRequest::RemoveMember(self.id(member))).expect("is removed");
     }
 
     /// Transfers the leadership with a single request.

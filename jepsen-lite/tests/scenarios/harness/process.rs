@@ -2,6 +2,7 @@
 
 use super::group::{Group, PAUSE_DIR};
 use super::operator::secret;
+use keyraft_core::mutant::{Mutant, MutantGuard};
 use keyraft_engine::member::InitGroup;
 use keyraft_jepsen_lite::sim::parts::{PIN, in_simulation};
 use std::cell::Cell;
@@ -35,8 +36,21 @@ pub fn scenario_with(members: usize, init: InitGroup, script: impl FnOnce(&mut G
     }
 }
 
+/// Runs a script that must pass, and that must fail with this message once its defect is put back.
+pub fn regression(members: usize, defect: Mutant, message: &str, script: fn(&mut Group)) {
+    scenario(members, script);
+    let with_defect = |group: &mut Group| {
+        let _defect = MutantGuard::begin(defect);
+        script(group);
+    };
+    for result in run_seeds(members, default_group(), with_defect) {
+        let output = result.expect_err("the script does not reach its defect");
+        assert!(output.contains(message), "{output}");
+    }
+}
+
 /// The result of each seed. An error has the members' log and the panic. Empty in the process of another scenario.
-pub fn run_seeds(
+fn run_seeds(
     members: usize,
     init: InitGroup,
     script: impl FnOnce(&mut Group) + Send,
