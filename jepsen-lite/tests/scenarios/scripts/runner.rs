@@ -73,8 +73,8 @@ impl Runner {
             writeln!(printed, "{}", step.join("\n")).expect("writes");
             let body = step[1..].iter().map(|line| line.strip_prefix("> ").unwrap_or(&line[1..]).to_string());
             let result = self.run_line(step[0], body.collect());
-            // A directive often gets the same refusal for many commands.
-            self.recorded.dedup();
+            // A directive often gets the same refusal for many commands, each of which has asserted its exit code.
+            self.recorded.dedup_by(|line, before| line == before && line.starts_with("error: "));
             for line in self.recorded.drain(..) {
                 writeln!(printed, "{INDENT}{line}").expect("writes");
             }
