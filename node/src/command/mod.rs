@@ -19,7 +19,7 @@
 //!
 //! # Adding a command
 //!
-//! 1. Name it by the verbs in docs/reference/command-line.md, and write it beside the other verbs of its noun. The comments
+//! 1. Name it by the verbs in `tests/tests/tidy/command_line.md`, and write it in the file of its noun. The comments
 //!    of its arguments become the help. Its `Action` has its task, its examples and the code that runs, and a `question`
 //!    if it cannot be undone.
 //! 2. Add one line to the list in this file, or for a verb of `key` in `key/mod.rs`. A verb of another noun is a variant in

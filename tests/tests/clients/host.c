@@ -1,4 +1,4 @@
-/* Checks what the module uses of its host: each line of "In the application's process" in docs/reference/pkcs11.md.
+/* Checks what the module uses of its host: each line of "In the application's process" in pkcs11/README.md.
  *
  * Arguments: the module, the PIN, and a check. The key is the private EC key of the first slot. */
 #define _GNU_SOURCE

@@ -66,7 +66,7 @@ fn page_lists_the_exit_codes() {
 
 #[test]
 fn one_action_has_one_verb() {
-    let page = text("docs/reference/command-line.md");
+    let page = text("tests/tests/tidy/command_line.md");
     let rows = page.lines().skip_while(|line| !line.starts_with("| verb |"));
     let mut known: Vec<String> = rows.map_while(|row| row.split('|').nth(1)).flat_map(inline_code).collect();
     known.extend(OWN_VERBS.split(' ').map(String::from));

@@ -83,11 +83,10 @@ fn dependencies() -> impl Iterator<Item = String> {
 
 #[test]
 fn every_dependency_is_explained() {
-    let page = text("docs/internals/architecture.md");
-    let (_, prose) = page.split_once("\n## Dependencies\n").expect("has this section");
+    let prose = text("tests/tests/tidy/dependencies.md") + &text("packaging/README.md");
     let words = Vec::from_iter(prose.split(|c: char| !c.is_alphanumeric() && c != '-' && c != '_'));
     let unexplained = Vec::from_iter(dependencies().filter(|name| !words.contains(&name.as_str())));
-    assert_none(&unexplained, "docs/internals/architecture.md has no reason for these dependencies:");
+    assert_none(&unexplained, "tests/tests/tidy/dependencies.md has no reason for these dependencies:");
 }
 
 /// Every dependency is used by a crate.
