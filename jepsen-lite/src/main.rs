@@ -415,10 +415,7 @@ mod tests {
 
     #[test]
     fn documented_commands_are_valid() {
-        let pages = [
-            include_str!("../../docs/internals/fault-testing.md"),
-            include_str!("../../benches/README.md"),
-        ];
+        let pages = [include_str!("../README.md"), include_str!("../../benches/README.md")];
         let lines = pages.iter().flat_map(|page| page.split(['`', '\n']));
         let commands: Vec<&str> = lines.filter(|line| line.starts_with("jepsen-lite ")).collect();
         assert!(commands.len() > 5, "{commands:?}");

@@ -1,6 +1,6 @@
 //! Deliberate defects in the engine, which are enabled one after another in all simulated members. The
 //! designated checker must detect each within a limited number of seeds. See the table in
-//! docs/internals/fault-testing.md.
+//! jepsen-lite/README.md.
 
 use keyraft_core::mutant::Mutant;
 use keyraft_jepsen_lite::checker::NOTHING_CHECKED;
@@ -192,13 +192,10 @@ fn every_deliberate_defect_is_tested_and_documented() {
     let all: BTreeSet<&str> = Mutant::ALL.iter().map(|mutant| mutant.name()).collect();
     assert_eq!(tested, all);
     assert_eq!(MUTANT_TESTS.len() + IN_SCENARIOS.len(), Mutant::ALL.len());
-    let table = include_str!("../../../docs/internals/fault-testing.md");
+    let table = include_str!("../../README.md");
     for test in MUTANT_TESTS {
         let row = format!("| `{}` |", test.mutant.name());
         let line = table.lines().find(|line| line.starts_with(&row));
-        assert!(
-            line.is_some_and(|line| line.contains(test.checker)),
-            "docs/internals/fault-testing.md: {row}"
-        );
+        assert!(line.is_some_and(|line| line.contains(test.checker)), "jepsen-lite/README.md: {row}");
     }
 }

@@ -1,5 +1,5 @@
 //! Unmodified programs that run for months use a group whose members fail. No request fails once a member is
-//! running, and no program has to be reloaded or restarted. docs/internals/fault-testing.md explains how to add a
+//! running, and no program has to be reloaded or restarted. jepsen-lite/README.md explains how to add a
 //! program.
 
 mod apache; // Apache httpd
