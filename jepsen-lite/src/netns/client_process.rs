@@ -5,8 +5,7 @@
 //! Slot 0 uses any member. Each of the other slots uses a single one.
 
 use super::cluster::{LABEL, PIN};
-use super::member_client::{MemberSockets, monotonic_time};
-use super::register::RegisterClient;
+use super::member_client::{MemberSockets, RegisterClient, monotonic_time};
 use crate::history::{Event, History, lock};
 use crate::limits;
 use crate::op::{Call, Ending, Op, WorkloadConfig};

@@ -10,13 +10,11 @@ mod cluster; // the processes, directories and secrets of the members
 mod disk; // a separate disk for a member's data
 mod exit_reasons; // why a process has exited by itself
 mod faults; // starts and ends each fault
-mod member_client; // requests over a member's socket
+mod member_client; // requests over the members' sockets
 mod nemesis; // causes and records faults
 mod net; // network namespaces
-mod outside; // runs without network namespaces
 mod power; // cuts the power of a file system
 mod probes; // observes the members
-mod register; // the register workload over the members' sockets
 mod run; // combines everything
 mod switch; // the switch between the members
 mod tun; // creates network devices
@@ -24,6 +22,5 @@ mod tun; // creates network devices
 use crate::leaks;
 
 pub use client_process::{Job, run_clients};
-pub use faults::FAULTS;
-pub use outside::{OUTSIDE_FAULTS, check_release_build};
+pub use faults::{FAULTS, OUTSIDE_FAULTS, check_release_build};
 pub use run::{Options, run};

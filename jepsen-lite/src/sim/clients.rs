@@ -1,9 +1,9 @@
 //! The simulated clients of the workload, each of which is a separate application. Half of them reach the group
 //! as the run specifies, the others use a single member.
 
+use super::access;
 use super::access::ClientConfig;
 use super::application::{Application, PIN, SessionObjects};
-use super::host_configs;
 use super::network::Network;
 use crate::history::{Event, Recorder, lock};
 use crate::limits;
@@ -124,7 +124,7 @@ impl Clients {
                 // There is no receiver at the end of the run.
                 let _ = sender.send(key_event);
             }
-            let followed = host_configs::revision_of(application.group_client());
+            let followed = access::revision_of(application.group_client());
             if std::mem::replace(&mut revision, followed) != followed {
                 self.recorder.record(Event::HostConfigFollowed { client: index, revision: followed });
             }
@@ -133,7 +133,7 @@ impl Clients {
             tokio::time::sleep(LAST_CHANGE).await;
             // The answer to a search includes all acknowledged changes.
             application.execute(&Call::default()).await;
-            let followed = host_configs::revision_of(application.group_client());
+            let followed = access::revision_of(application.group_client());
             self.recorder.record(Event::HostConfigFollowed { client: index, revision: followed });
         }
         self.ended.fetch_add(1, Ordering::Relaxed);

@@ -4,11 +4,10 @@
 
 use super::addresses::Segment;
 use super::application::PIN;
-use super::handshake::Listener;
 use super::host::Host;
 use super::leaks::PlaintextSearch;
 use super::network::Network;
-use super::peers::{Links, SimJoinConnector, address, moved_address, serve};
+use super::peers::{Links, Listener, SimJoinConnector, address, moved_address, serve};
 use super::shared::{MachineIndex, lock};
 use keyraft_core::clock::{MemberClock, Skew};
 use keyraft_core::limits::{

@@ -36,49 +36,42 @@
 //! - Nothing between members takes less than a millisecond. If two members act in the same millisecond, the seed determines
 //!   their order.
 
-mod access; // how applications reach the group
+mod access; // how applications reach the group, and a host configuration that changes
 mod addresses; // virtual addresses
 mod application; // an application that uses the virtual slot
 mod ceremonies; // the requests of ceremonies
 mod clients; // the clients of the workload
 mod copies; // copies of running members
 pub mod entropy; // replaces random numbers and the time
-mod fault_schedule; // the schedule of faults
-mod faults; // starts and ends faults
-mod formation; // faults while peers form their group
-mod handshake; // what a listener checks
-mod host; // the clock and the tasks of a machine
-mod host_configs; // a host configuration that changes
+mod faults; // schedules, starts and ends faults
+mod host; // the clock, the tasks and the log of a machine
 mod leaks; // searches for plaintext keys
 mod life_site; // the machines of lives, scripts and scenarios
 mod machine; // the machine of a member
-mod member_logs; // the logs of the members
 mod network; // delivers requests between machines
 mod network_io; // the failover over the simulated network
-mod peers; // replaces TLS connections
+mod peers; // replaces TLS connections, and their handshake
 mod probes; // observes the members
 mod run; // one seed
-mod seeds; // many seeds
+mod seeds; // many seeds, each in a process with a timeout
 mod shared; // what all parts use
 mod simulation; // all machines and their time
-mod watchdog; // the timeout of a simulating process
 mod year; // the availability during a year
 
 pub use access::Access;
 pub use life_site::SimulatedSite;
 pub use run::{Options, simulate};
-pub use seeds::{Plan, SeedRange, SeedResult, SeedTotals, simulate_and_check, simulate_seeds};
-pub use watchdog::Watchdog;
+pub use seeds::{Plan, SeedRange, SeedResult, SeedTotals, Watchdog, simulate_and_check, simulate_seeds};
 pub use year::{Availability, Incident, YearOptions, simulate_year};
 
 /// What the scenarios in `tests/scenarios` are built from.
 pub mod parts {
     pub use super::access::ClientConfig;
     pub use super::application::PIN;
-    pub use super::formation::{faults_of_peers, run_fault_round};
+    pub use super::faults::{faults_of_peers, run_fault_round};
     pub use super::host::TICK;
+    pub use super::host::start_logging;
     pub use super::machine::{Machine, SYNC};
-    pub use super::member_logs::start_logging;
     pub use super::network::{LATENCY_MS, LinkFault, Network, Route};
     pub use super::network_io::NetworkIo;
     pub use super::probes::record_final_state;

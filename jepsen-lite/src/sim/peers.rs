@@ -1,28 +1,29 @@
 //! Replaces the TLS connections and listeners of a simulated member: its connections to other members, those
 //! of a joining member, and the task that accepts requests.
 
-use super::handshake::Listener;
-use super::network::{Incoming, Network, PeerAbsences, Route, TokenProof};
-use super::shared::{MachineIndex, lock};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_core::codec::{decode, encode};
 use keyraft_core::domain::{Fingerprint, MemberId, Release};
 use keyraft_core::limits::{CONNECT, FRAME_MAX_BYTES, OVERALL};
 use keyraft_engine::envelope::EnvelopeKeys;
-use keyraft_engine::transport::pki::MemberSubject;
+use keyraft_engine::transport::pki::{CertSubject, MemberSubject};
 use keyraft_engine::transport::{
     Caller, ConnectionId, Directory, Handler, JoinConnector, JoinTarget, LinkError, NoContact, PeerNetwork,
     Peers,
 };
 use keyraft_protocol::compat::Codec;
 use keyraft_protocol::{ApiError, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response};
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
+
+use super::network::{Incoming, Network, PeerAbsences, Route, TokenProof};
+use super::shared::{MachineIndex, lock};
 
 /// A member's connections to the others.
 pub struct Links {
@@ -307,5 +308,48 @@ async fn answer(network: Network, handler: Arc<dyn Handler>, caller: Caller, inc
     if let Ok(response) = response {
         let response = codec.write_response(response);
         network.answer(call, encode(&response).map_err(|error| LinkError::Refused(error.to_string())));
+    }
+}
+
+// What the listener of a simulated member checks before a request reaches its handler.
+
+impl TokenProof {
+    fn accepts(&self, other: &Self) -> bool {
+        let mut accepted = self.keys.iter().filter(|(generation, _)| *generation >= self.oldest);
+        accepted.any(|(_, own)| other.keys.iter().any(|(_, key)| key.mac(b"", &[]) == own.mac(b"", &[])))
+    }
+}
+
+/// The listener of one process.
+pub struct Listener {
+    keys: Arc<EnvelopeKeys>,
+    /// As with TLS, a proof holds for as long as its connection.
+    proved: BTreeSet<ConnectionId>,
+}
+
+impl Listener {
+    /// For a process with these keys.
+    pub fn new(keys: Arc<EnvelopeKeys>) -> Self {
+        Self { keys, proved: BTreeSet::new() }
+    }
+
+    /// The caller of a request.
+    pub fn admit(&mut self, handler: &dyn Handler, route: &Route) -> Result<Caller, LinkError> {
+        let Some(subject) = route.cert_subject else { return Ok(route.caller.clone()) };
+        if !handler.admits(&CertSubject::Member(subject)) {
+            return match route.caller {
+                // Only comparisons have this caller.
+                Caller::Recovering(_) => Ok(Caller::Unproven),
+                _ => Err(LinkError::Refused("it is not a member of the group".into())),
+            };
+        }
+        if let Some(theirs) = route.proof.as_ref().filter(|_| !self.proved.contains(&route.connection)) {
+            let ours = TokenProof { keys: self.keys.clone(), oldest: handler.oldest_proof(subject.member) };
+            if !ours.accepts(theirs) || !theirs.accepts(&ours) {
+                return Err(LinkError::Refused("the members have no envelope key in common".into()));
+            }
+            self.proved.insert(route.connection);
+        }
+        Ok(route.caller.clone())
     }
 }

@@ -8,7 +8,7 @@ use super::faults::FaultInjector;
 use super::leaks::PlaintextSearch;
 use super::probes::{self, GroupObserver};
 use super::simulation::Simulation;
-use super::{ceremonies, entropy, fault_schedule, host_configs};
+use super::{access, ceremonies, entropy, faults};
 use crate::history::{Demands, Event, Group, History, Recorder};
 use crate::limits;
 use crate::nemesis::Fault;
@@ -104,7 +104,7 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
         let worker = TenantWorker::new(simulation.network.clone(), drop, config, WORKERS);
         simulation.complete("preparing the workload", worker.create_tenants())?;
     }
-    let faults = fault_schedule::select_faults(&options.faults, &mut rng);
+    let faults = faults::select_faults(&options.faults, &mut rng);
     let recorder = Arc::new(Recorder::new(entropy::elapsed));
     recorder.record(describe_group(options, &faults));
     simulation.recorder = Some(recorder.clone());
@@ -127,7 +127,7 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
         let (members, rng) = (options.config.members, Rng::new(rng.below(u64::MAX)));
         simulation.client_host.spawn(async move {
             let is_running = || clients.are_running();
-            host_configs::keep_changing(operator, (&network, members), &recorder, rng, is_running).await;
+            access::keep_changing(operator, (&network, members), &recorder, rng, is_running).await;
         });
     }
     let until = simulation.now() + options.time;

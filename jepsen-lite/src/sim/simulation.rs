@@ -6,7 +6,7 @@ use super::leaks::PlaintextSearch;
 use super::machine::Machine;
 use super::network::{Network, Route};
 use super::shared::OUTSIDE;
-use super::{entropy, member_logs};
+use super::{entropy, host};
 use crate::environment::Environment;
 use crate::history::{Event, Recorder};
 use crate::limits;
@@ -90,7 +90,7 @@ impl Simulation {
     pub fn step(&mut self) -> Result<(), String> {
         self.network.deliver(self.now);
         for index in self.rng.shuffled((0..=self.machines.len()).collect()) {
-            member_logs::set_machine(index);
+            host::set_machine(index);
             match self.machines.get_mut(index) {
                 Some(machine) => {
                     machine.host.step();
@@ -104,7 +104,7 @@ impl Simulation {
             }
         }
         for copy in &mut self.copies {
-            member_logs::set_machine(copy.index);
+            host::set_machine(copy.index);
             copy.host.step();
         }
         if let Some(recorder) = &self.recorder {

@@ -1,7 +1,13 @@
-//! Tests the command `jepsen-lite check`.
+//! Tests `jepsen-lite check`, and its verdicts on known histories.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+
+use keyraft_jepsen_lite::checker::check_linearizability;
+use keyraft_jepsen_lite::history::History;
+use keyraft_jepsen_lite::limits::STEPS_MAX;
+
+// Tests the command `jepsen-lite check`.
 
 fn check(file: &Path, more: &[&str]) -> Output {
     let program = env!("CARGO_BIN_EXE_jepsen-lite");
@@ -105,4 +111,51 @@ fn closed_pipe_is_no_error_but_a_full_disk_is() {
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("opens");
     let full = check_with_stdout(full.into());
     assert_eq!(full.status.code(), Some(3), "{}", String::from_utf8_lossy(&full.stderr));
+}
+
+// Histories with known results: those in this directory, and others in the directory KEYRAFT_HISTORIES with
+// an INDEX.tsv of `file<tab>verdict` lines.
+
+/// Compares the results of all files in a directory. Returns their number.
+fn compare(dir: &Path) -> usize {
+    let index = std::fs::read_to_string(dir.join("INDEX.tsv"))
+        .unwrap_or_else(|error| panic!("{}: {error}", dir.join("INDEX.tsv").display()));
+    let rows: Vec<(&str, &str)> = index.lines().skip(1).filter_map(|line| line.split_once('\t')).collect();
+    assert!(!rows.is_empty(), "{} lists no history", dir.display());
+    let mut steps = 0;
+    let mut differences = Vec::new();
+    for (name, expected) in &rows {
+        let history = History::read(&dir.join(name)).unwrap_or_else(|error| panic!("{error}"));
+        let first =
+            check_linearizability(&history, STEPS_MAX).unwrap_or_else(|error| panic!("{name}: {error}"));
+        let second =
+            check_linearizability(&history, STEPS_MAX).unwrap_or_else(|error| panic!("{name}: {error}"));
+        assert_eq!(
+            format!("{first:?}"),
+            format!("{second:?}"),
+            "{name}: two checks of the same history differ"
+        );
+        steps += first.steps;
+        if first.verdict.to_string() != expected.trim() {
+            differences.push(format!("{name}: expected {expected}, found {}", first.verdict));
+        }
+    }
+    println!("{}: {} histories, {steps} steps", dir.display(), rows.len());
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    rows.len()
+}
+
+fn own() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("histories")
+}
+
+#[test]
+fn own_histories_give_the_expected_results() {
+    assert!(compare(&own()) >= 10);
+}
+
+#[test]
+#[ignore = "needs the directory KEYRAFT_HISTORIES, with histories that are not part of the project"]
+fn external_histories_give_the_expected_results() {
+    compare(Path::new(&std::env::var_os("KEYRAFT_HISTORIES").expect("KEYRAFT_HISTORIES is set")));
 }

@@ -2,7 +2,6 @@
 
 mod brute; // the search for a linearization
 mod command; // `jepsen-lite check`
-mod given; // histories with known results
 mod life; // a group's whole life
 mod mutants; // deliberate defects
 mod netns; // real processes and faults

@@ -4,14 +4,13 @@
 mod harness; // what scenarios are written with
 
 mod changes; // creations and deletions while the primary fails
-mod deleted; // deleted keys that are kept
 mod elections; // who is the primary, and when
 mod failover; // the calls of applications while members fail
 mod finality; // when a revocation is final
 mod formation; // peers that form their group
 mod grants; // grants, moves and protection in partitions
 mod isolation; // members without a quorum, and leases
-mod key_pairs; // signatures while members fail
+mod keys; // kept keys, and key pairs
 mod login; // PINs and tickets
 mod members; // joins and removals
 mod regressions; // defects that were found once
