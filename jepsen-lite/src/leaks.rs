@@ -91,9 +91,6 @@ pub struct FileSearch {
 }
 
 /// Searches all files in a directory and its subdirectories.
-///
-/// # Errors
-/// A file cannot be read.
 pub fn search_files(dir: &Path, mark: [u8; MARK_BYTES]) -> Result<FileSearch, String> {
     let mut searched = FileSearch::default();
     let mut pending = vec![dir.to_path_buf()];

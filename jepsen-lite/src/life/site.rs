@@ -80,9 +80,6 @@ pub trait Site {
     /// Runs a task in a tokio runtime, while the members run.
     fn run(&mut self, task: LocalBoxFuture<'_, ()>);
     /// Runs `keyraft --json` on a machine, with these further arguments.
-    ///
-    /// # Errors
-    /// The command has failed.
     fn command(&mut self, machine: usize, arguments: &[String]) -> Result<Value, CommandError>;
     /// The output of `keyraft --json status` on each of these machines. None if it has none within `limit`.
     fn statuses(&mut self, machines: &[usize], limit: Duration) -> Vec<Option<Value>>;

@@ -47,9 +47,6 @@ pub fn prepare_folder(dir: &Path) -> Result<(), String> {
 }
 
 /// Writes the history of a run.
-///
-/// # Errors
-/// A file cannot be written.
 pub fn save_history(dir: &Path, history: &History) -> Result<(), String> {
     std::fs::create_dir_all(dir).map_err(error_at(dir))?;
     let path = dir.join(HISTORY);

@@ -48,17 +48,11 @@ const ROW_PART: f64 = 0.035;
 type PlotError = Box<dyn std::error::Error>;
 
 /// Answers per second.
-///
-/// # Errors
-/// The file cannot be written.
 pub(super) fn rate(path: &Path, history: &History) -> Result<(), String> {
     draw_rate(path, history).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// The duration of operations.
-///
-/// # Errors
-/// The file cannot be written.
 pub(super) fn latency(path: &Path, history: &History) -> Result<(), String> {
     draw_latency(path, history).map_err(|error| format!("{}: {error}", path.display()))
 }

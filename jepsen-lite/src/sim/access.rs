@@ -113,9 +113,6 @@ impl ClientConfig {
     }
 
     /// Adds an application with a certificate to the group.
-    ///
-    /// # Errors
-    /// Like [`ClientConfig::set_up`].
     pub fn certified(
         self,
         simulation: &mut Simulation,

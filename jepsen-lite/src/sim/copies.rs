@@ -6,9 +6,6 @@ use keyraft_core::domain::Generation;
 use keyraft_protocol::{Answer, ClientRequest};
 
 /// Starts a copy of a member, and waits until it is refused. The inner error says what went wrong.
-///
-/// # Errors
-/// The simulation itself fails.
 pub fn start(
     simulation: &mut Simulation,
     member: usize,
@@ -35,9 +32,6 @@ pub fn start(
 }
 
 /// Ends the copy of a member, which must still be refused, whatever has happened to the original.
-///
-/// # Errors
-/// The simulation itself fails.
 pub fn end(simulation: &mut Simulation, member: usize) -> Result<Result<(), String>, String> {
     let index = simulation.machines.len() + member;
     let is_refused = copies(simulation, index)? == Some(true) && !serves(simulation, index)?;

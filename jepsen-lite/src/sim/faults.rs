@@ -65,9 +65,6 @@ pub struct FaultInjector<'a> {
 
 impl FaultInjector<'_> {
     /// Executes rounds until the time is over. False if the group did not recover in time.
-    ///
-    /// # Errors
-    /// The simulation itself fails.
     pub fn run(&mut self, until: Duration) -> Result<bool, String> {
         while self.simulation.now() < until && !self.faults.is_empty() {
             let round = next_round(self.faults, &mut self.rng);
@@ -450,9 +447,6 @@ impl FaultInjector<'_> {
     }
 
     /// Waits until every member reports that all are in sync. False after a timeout.
-    ///
-    /// # Errors
-    /// The simulation itself fails.
     pub fn wait_recovered(&mut self) -> Result<bool, String> {
         let began = self.simulation.now();
         self.set_addresses()?;

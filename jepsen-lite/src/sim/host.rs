@@ -34,9 +34,6 @@ pub struct Host {
 
 impl Host {
     /// Starts a process with this task.
-    ///
-    /// # Errors
-    /// The system cannot create a runtime.
     pub fn start(&mut self, main: impl Future<Output = ()> + Send + 'static) -> Result<(), String> {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.map_err(|error| format!("a runtime: {error}"))?;
@@ -121,9 +118,6 @@ impl FormatTime for SimulatedTime {
 }
 
 /// Writes all further log messages to a file in this directory.
-///
-/// # Errors
-/// The file cannot be created.
 pub fn start_logging(dir: &Path) -> Result<(), String> {
     let file_error = |error: &dyn fmt::Display| format!("{}: {error}", dir.display());
     std::fs::create_dir_all(dir).map_err(|error| file_error(&error))?;

@@ -73,9 +73,6 @@ impl PlaintextSearch {
     }
 
     /// Searches the members' directories as well, and returns the result.
-    ///
-    /// # Errors
-    /// A file cannot be read.
     pub fn finish(&self, folders: &Path) -> Result<Event, String> {
         let files = search_files(folders, self.mark)?;
         let state = lock(&self.state);

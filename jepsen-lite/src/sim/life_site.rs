@@ -103,9 +103,6 @@ fn refused(why: impl std::fmt::Display) -> CommandError {
 
 impl SimulatedSite {
     /// Empty machines, within [`super::parts::in_simulation`].
-    ///
-    /// # Errors
-    /// The system cannot create a runtime or a directory.
     pub fn new(seed: u64, dir: &Path) -> Result<Self, String> {
         Self::with_machines(MACHINES, seed, dir)
     }
@@ -155,9 +152,6 @@ impl SimulatedSite {
 
     /// Runs any command on a machine, also one that no life draws. With `--operator`, it uses a connection to this machine's
     /// member that the operator has kept open, because the simulation has no TLS.
-    ///
-    /// # Errors
-    /// The command has failed.
     pub fn execute(&mut self, machine: usize, cli: &Cli) -> Result<CommandOutput, CommandError> {
         let root = Caller::Local { uid: 0, pid: None, is_operator: true };
         let connection = self.connection(machine, cli.global.operator.as_deref().map_or(root, operator_in));

@@ -180,9 +180,6 @@ impl Machine {
     }
 
     /// Replaces disk and token by new ones.
-    ///
-    /// # Errors
-    /// Like [`Machine::new`].
     pub fn reset(&mut self, machines: usize) -> Result<(), String> {
         // A new data directory is used. The old one is not deleted.
         self.token = token(self.index + machines * self.incarnations)?;
@@ -198,9 +195,6 @@ impl Machine {
     }
 
     /// Kills the process, and replaces only the token by a new one.
-    ///
-    /// # Errors
-    /// Like [`Machine::new`].
     pub fn replace_token(&mut self, machines: usize) -> Result<(), String> {
         self.kill();
         self.token = token(self.index + machines * self.incarnations)?;
@@ -326,18 +320,12 @@ impl Machine {
     }
 
     /// Runs a task on the machine instead of its member.
-    ///
-    /// # Errors
-    /// Like `Host::start`.
     pub fn run(&mut self, task: impl Future<Output = ()> + Send + 'static) -> Result<(), String> {
         self.token.reboot();
         self.host.start(task)
     }
 
     /// Starts the member's process, which is restarted whenever it exits by itself.
-    ///
-    /// # Errors
-    /// Like `Host::start`.
     pub fn start(&mut self, now: Duration) -> Result<(), String> {
         self.should_run = true;
         self.restart_delay = RESTART_MIN;
@@ -425,9 +413,6 @@ impl Machine {
 
     /// The supervisor: returns the reason if the process has exited by itself, and restarts it when it is
     /// time.
-    ///
-    /// # Errors
-    /// Like `Host::start`.
     pub fn supervise(&mut self, now: Duration) -> Result<Option<String>, String> {
         let exit_reason = lock(&self.exit_reason).take();
         if exit_reason.is_some() {

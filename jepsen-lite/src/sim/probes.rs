@@ -112,9 +112,6 @@ pub fn check_recovered(simulation: &mut Simulation) -> Result<Result<LogIndex, S
 }
 
 /// The applied index, if the group is healthy and all members have applied the same one.
-///
-/// # Errors
-/// Like [`check_recovered`].
 fn check_equal_index(simulation: &mut Simulation) -> Result<Result<LogIndex, String>, String> {
     // In the last round, every member has applied the highest index at the end of the first one.
     let before = check_recovered(simulation)?;
@@ -124,9 +121,6 @@ fn check_equal_index(simulation: &mut Simulation) -> Result<Result<LogIndex, Str
 /// At the end, every member lists and uses all keys, and the copies in its token are counted, while nothing
 /// changes, because a member may still be executing requests that a client has given up. If the group does
 /// not come to rest in time, it is observed as it is, and this is recorded.
-///
-/// # Errors
-/// Like [`Simulation::step`].
 pub fn record_final_state(
     simulation: &mut Simulation,
     recorder: &Recorder,

@@ -45,9 +45,6 @@ pub struct Simulation {
 
 impl Simulation {
     /// Creates machines without members. Everything that they write and send is searched for plaintext keys.
-    ///
-    /// # Errors
-    /// The system cannot create a runtime.
     pub fn new(
         machines: usize,
         dir: &Path,
@@ -121,9 +118,6 @@ impl Simulation {
     }
 
     /// Advances the time by this duration.
-    ///
-    /// # Errors
-    /// Like [`Simulation::step`].
     pub fn advance(&mut self, time: Duration) -> Result<(), String> {
         let until = self.now + time;
         while self.now < until {
@@ -161,9 +155,6 @@ impl Simulation {
     }
 
     /// The same for an operator's request to the first member.
-    ///
-    /// # Errors
-    /// Like [`Simulation::complete`].
     pub fn command<T>(&mut self, what: &str, typed: TypedRequest<T>) -> Result<T, String> {
         let reply = send_operator_request(self.network.clone(), 0, typed.request, limits::COMMAND_TIMEOUT);
         (typed.read)(self.complete(what, reply)?).map_err(|error| format!("{what}: {error}"))
@@ -171,9 +162,6 @@ impl Simulation {
 
     /// Advances the time until a task outside of the members is complete. None if that takes longer than
     /// `limit`.
-    ///
-    /// # Errors
-    /// Like [`Simulation::step`].
     pub fn run_task<T: Send + 'static>(
         &mut self,
         task: impl Future<Output = T> + Send + 'static,
@@ -196,9 +184,6 @@ impl Simulation {
     }
 
     /// Runs a task on a machine instead of its member. None if that takes longer than `limit`.
-    ///
-    /// # Errors
-    /// Like [`Simulation::step`].
     pub fn run_task_on<T: Send + 'static>(
         &mut self,
         index: usize,

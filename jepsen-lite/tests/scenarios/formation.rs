@@ -46,7 +46,7 @@ async fn try_create(socket: Socket) -> Result<ObjectId, FailureKind> {
 
 #[test]
 fn founder_without_its_disk_and_its_network_waits_and_then_replaces_itself() {
-    regression(0, Mutant::TakeSilenceForEmpty, "there is a second group", |group| {
+    regression(0, &[(Mutant::TakeSilenceForEmpty, "there is a second group")], |group| {
         let key = form_three(group);
         group.set_role(0, ServingRole::Standby);
         let old = group.id(0);
@@ -66,7 +66,7 @@ fn founder_without_its_disk_and_its_network_waits_and_then_replaces_itself() {
 
 #[test]
 fn group_that_only_its_founder_knows_accepts_no_key() {
-    regression(0, Mutant::ServeWhileForming, "a key would be lost", |group| {
+    regression(0, &[(Mutant::ServeWhileForming, "a key would be lost")], |group| {
         add_peers(group, 3);
         group.act_on(0..3, Action::Start);
         group.wait_until(|group| group_on(group, 0).is_some());

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// With openraft's default leader ids, a member would vote again for a candidate with a higher id.
 #[test]
 fn candidates_of_the_same_term_do_not_vote_for_each_other() {
-    regression(3, Mutant::VoteTwice, "a split vote has a winner", |group| {
+    regression(3, &[(Mutant::VoteTwice, "a split vote has a winner")], |group| {
         group.advance(MEMBER_DEAD);
         let split_term = group.status(0).term + 1;
         group.pause(0);
@@ -37,7 +37,7 @@ fn candidates_of_the_same_term_do_not_vote_for_each_other() {
 /// A member forwards a copy twice. The second attempt is refused, because the original has been deleted.
 #[test]
 fn creation_is_not_refused_while_an_earlier_attempt_continues() {
-    regression(3, Mutant::TrustLastRefusal, "a refused key exists", |group| {
+    regression(3, &[(Mutant::TrustLastRefusal, "a refused key exists")], |group| {
         let original = group.create(0, "original");
         let mut template = labelled("copy");
         template.insert(AttributeType::TOKEN, AttributeValue::Bool(true));
@@ -59,7 +59,7 @@ fn creation_is_not_refused_while_an_earlier_attempt_continues() {
 
 #[test]
 fn primary_that_has_just_started_waits_for_the_check_of_its_keys() {
-    regression(1, Mutant::SkipWarmUp, "an in-sync member lacks a key", |group| {
+    regression(1, &[(Mutant::SkipWarmUp, "an in-sync member lacks a key")], |group| {
         let key = group.create(0, "key");
         let output = group.use_at(0, key).expect("encrypts");
         let confirmations = group.logged("has confirmed");

@@ -107,7 +107,7 @@ fn assert_conflict(group: &mut Group, (created, deleted): (ObjectId, ObjectId)) 
 
 #[test]
 fn intact_member_stops_and_keeps_its_keys_if_the_terms_are_equal() {
-    regression(3, Mutant::TrustLogIds, "the conflict is not named", |group| {
+    regression(3, &[(Mutant::TrustLogIds, "the conflict is not named")], |group| {
         let keys = roll_majority_back(group, (6, 6), false);
         (0..20).for_each(|number| _ = group.create(0, &format!("later-{number}")));
         assert_conflict(group, keys);
@@ -308,7 +308,7 @@ fn rolled_back_member_catches_up_from_the_intact_one() {
 
 #[test]
 fn restarted_member_that_no_primary_reaches_is_not_confirmed() {
-    regression(3, Mutant::TrustOwnState, "trusts its own state", |group| {
+    regression(3, &[(Mutant::TrustOwnState, "trusts its own state")], |group| {
         assert_eq!(standing(group, INTACT).unconfirmed, None);
         group.kill(INTACT);
         group.isolate(INTACT);

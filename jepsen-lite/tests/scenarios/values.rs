@@ -144,9 +144,12 @@ fn conditions_hold_at_every_member() {
         );
         assert_eq!(shown(&watch(group, "", first)), ["a two", "a deleted"]);
     };
-    regression(3, Mutant::IgnorePutCondition, "stale put", script);
-    regression(3, Mutant::IgnoreDeleteCondition, "stale delete", script);
-    regression(3, Mutant::KeepDeletedValue, "wrong value", script);
+    let defects = [
+        (Mutant::IgnorePutCondition, "stale put"),
+        (Mutant::IgnoreDeleteCondition, "stale delete"),
+        (Mutant::KeepDeletedValue, "wrong value"),
+    ];
+    regression(3, &defects, script);
 }
 
 #[test]
@@ -194,9 +197,12 @@ fn isolated_member_answers_only_local_reads_and_with_fencing_none() {
         group.advance(LEASE + MEMBER_DEAD);
         assert_eq!(read(group, 0, "a", Local), Err(FailureKind::NotInSync));
     };
-    regression(3, Mutant::AcknowledgePutEarly, "acknowledged without a quorum", script);
-    regression(3, Mutant::GetWithoutReadIndex, "stale get", script);
-    regression(3, Mutant::ListWithoutReadIndex, "stale listing", script);
+    let defects = [
+        (Mutant::AcknowledgePutEarly, "acknowledged without a quorum"),
+        (Mutant::GetWithoutReadIndex, "stale get"),
+        (Mutant::ListWithoutReadIndex, "stale listing"),
+    ];
+    regression(3, &defects, script);
 }
 
 #[test]
@@ -225,9 +231,12 @@ fn pages_of_listings_and_watches_end_within_an_entry() {
         );
         assert_eq!(shown(&watch(group, "n/", last.revision)), ["n/000 between the pages"]);
     };
-    regression(3, Mutant::SkipWatchedChange, "wrong changes", script);
-    regression(3, Mutant::RepeatWatchedChange, "wrong changes", script);
-    regression(3, Mutant::OmitListedValue, "wrong listing", script);
+    let defects = [
+        (Mutant::SkipWatchedChange, "wrong changes"),
+        (Mutant::RepeatWatchedChange, "wrong changes"),
+        (Mutant::OmitListedValue, "wrong listing"),
+    ];
+    regression(3, &defects, script);
 }
 
 #[test]

@@ -36,16 +36,18 @@ pub fn scenario_with(members: usize, init: InitGroup, script: impl FnOnce(&mut G
     }
 }
 
-/// Runs a script that must pass, and that must fail with this message once its defect is put back.
-pub fn regression(members: usize, defect: Mutant, message: &str, script: fn(&mut Group)) {
+/// Runs a script that must pass, and that must fail with the message of each defect once that is put back.
+pub fn regression(members: usize, defects: &[(Mutant, &str)], script: fn(&mut Group)) {
     scenario(members, script);
-    let with_defect = |group: &mut Group| {
-        let _defect = MutantGuard::begin(defect);
-        script(group);
-    };
-    for result in run_seeds(members, default_group(), with_defect) {
-        let output = result.expect_err("the script does not reach its defect");
-        assert!(output.contains(message), "{output}");
+    for &(defect, message) in defects {
+        let with_defect = |group: &mut Group| {
+            let _defect = MutantGuard::begin(defect);
+            script(group);
+        };
+        for result in run_seeds(members, default_group(), with_defect) {
+            let output = result.expect_err("the script does not reach its defect");
+            assert!(output.contains(message), "{output}");
+        }
     }
 }
 
