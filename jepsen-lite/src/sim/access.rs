@@ -116,10 +116,10 @@ impl ClientConfig {
     pub fn certified(
         self,
         simulation: &mut Simulation,
-        name: &'static str,
+        client: &'static str,
         host_config: Option<Name>,
     ) -> Result<Self, String> {
-        let name = name(name);
+        let name = name(client);
         let signing_request = pki::new_tls_key().and_then(|key| pki::signing_request(&key));
         let signing_request = signing_request.map_err(|error| error.to_string())?;
         let request = typed::add_client(name.clone(), signing_request, host_config);
