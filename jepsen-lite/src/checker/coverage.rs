@@ -230,11 +230,12 @@ mod tests {
 
     #[test]
     fn missing_kinds_of_calls_are_reported() {
-        let finding = finding(demanding(Workload::Mix).fault(Fault::Kill).create(1).heal(Fault::Kill));
-        finding
-            .assert_says("no 'CompareAndSet' was answered")
-            .assert_says("no 'tenant Restore' was answered");
-        assert!(!finding.complaints.iter().any(|one| one.contains("'Create'")), "{finding:?}");
+        for (workload, call) in [(Workload::Register, "CompareAndSet"), (Workload::Tenants, "tenant Restore")]
+        {
+            let finding = finding(demanding(workload).create(1));
+            finding.assert_says(&format!("no '{call}' was answered"));
+            assert!(!finding.complaints.iter().any(|one| one.contains("'Create'")), "{finding:?}");
+        }
     }
 
     #[test]
