@@ -14,6 +14,7 @@ CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/outside.sh dev/rus
 CHECKED_PYTHON := tests/tests/clients/conformance/barbican_plugin.py tests/tests/group/keys/round_trips.py \
 	tests/tests/group/access/guards.py tests/tests/group/keys/key_types.py tests/tests/group/keys/mechanisms.py tests/tests/group/keys/streams.py \
 	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip/*.py)) $(wildcard tests/kubernetes/*.py)
+TYPED_PYTHON := packaging/train.py jepsen-lite/histories/convert.py
 
 .PHONY: help demo test test-all test-ci test-rest test-long fresh lint doc soak bench bench-addresses bench-programs fix build deps-build deps-test deps-bench
 .PHONY: packages image test-packages test-crates test-outside test-tokens soak-upgrade deps-rest deps-long conformance
@@ -173,9 +174,9 @@ test-crates:
 lint: deps-test
 	cargo fmt --all --check
 	shellcheck $(CHECKED_SHELL)
-	$(TARGET)/tools/python/bin/ruff check --no-cache $(CHECKED_PYTHON) packaging/train.py
+	$(TARGET)/tools/python/bin/ruff check --no-cache $(CHECKED_PYTHON) $(TYPED_PYTHON)
 # The directory pkcs11 is not the Python package of that name.
-	$(TARGET)/tools/python/bin/mypy --strict --no-namespace-packages --ignore-missing-imports --cache-dir /dev/null packaging/train.py
+	$(TARGET)/tools/python/bin/mypy --strict --no-namespace-packages --ignore-missing-imports --cache-dir /dev/null $(TYPED_PYTHON)
 	cargo clippy --workspace --all-targets -- -D warnings
 
 doc: deps-build
