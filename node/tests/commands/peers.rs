@@ -210,7 +210,8 @@ fn options_that_form_a_group_restore_it_once() {
     expect_refusal(&mut peers, 0, "has a group, so nothing was restored");
     assert_eq!(peers.machines[1].json("status")["members"].as_array().map(Vec::len), Some(3));
     start(&mut peers, 0, "--recovery-key in/recovery.pem");
-    peers.expect_log(0, "is set up as m4");
+    // A restore skips 1,000 member ids.
+    peers.expect_log(0, "is set up as m1004");
     peers.sign_at(0);
 }
 
