@@ -5,8 +5,9 @@
 //! operator until all peers are its members. So a group that anybody has used is on all disks, and each of them prevents
 //! a second one. Everything else is an ordinary join, whose invitation the primary gives to a holder of the join secret.
 //!
-//! A backup takes the place of a new group under the same rule: the first peer restores it once all others have said that
-//! they are empty, and they then join. So a restore that is repeated after the loss of a disk finds the group, and stops.
+//! A backup can take the place of a new group: the first peer restores it once all others have said that they are empty,
+//! and they then join. From the first join on, a restore that is repeated after the loss of a disk finds the group, and
+//! stops. Unlike a new group, a restored one accepts changes before that, and until then they are on one disk only.
 
 mod decision; // what follows from the answers of the peers (pure)
 mod exchange; // one request and its answer
