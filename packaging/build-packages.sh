@@ -33,7 +33,7 @@ stage_common_files() {
     cp -r --no-preserve=mode packaging LICENSE "$stage"
     cp -r --no-preserve=mode --parents {README,CHANGELOG,CONTRIBUTING,SECURITY}.md docs tests/statements/*.md \
         benches/README.md tests/shim/profiles/README.md tests/tests/clients/conformance/failures.toml \
-        {engine/kmip,packaging,pkcs11}/README.md tests/tests/tidy/*.md "$stage/doc"
+        {engine/kmip,jepsen-lite,packaging,pkcs11}/README.md tests/tests/tidy/*.md "$stage/doc"
     cp --no-preserve=mode packaging/debian/copyright "$stage/debian"
     gzip -9n <packaging/debian/changelog >"$stage/debian/changelog.Debian.gz"
     gzip -9n <CHANGELOG.md >"$stage/doc/changelog.gz"

@@ -13,12 +13,10 @@
 //! 4. Add a sample to `engine/state/src/tests/scripts.rs`, run
 //!    `KEYRAFT_UPDATE_SCRIPTS=1 cargo test --workspace --lib scripts`, and check that existing lines have not changed.
 
-use crate::domain::host_config::HostConfig;
-use crate::domain::host_config::HostConfigEdit;
+use crate::domain::client::{LoginMethod, Principal, Resource};
+use crate::domain::host_config::{HostConfig, HostConfigEdit};
 use crate::domain::ids::MemberId;
-use crate::domain::client::{LoginMethod, Principal};
 use crate::domain::name::{ApplicationName, Name};
-use crate::domain::client::Resource;
 use crate::domain::{
     ApprovalRule, ClientChange, ClientRole, Fingerprint, OperatorRole, OperatorScope, PartitionChange,
     Revocation, RuleScope,
