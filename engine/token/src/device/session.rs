@@ -22,7 +22,7 @@ use super::template::Template;
 use crate::backend::{self, Handle, Module, Operation};
 use crate::checks::finding::{Finding, RefusedCall, Verdict};
 use crate::device::dialect::search;
-use crate::embedded::slots::SpareSessions;
+use crate::embedded::spare_sessions::SpareSessions;
 use crate::error::{CallResult, Fault, retry};
 use crate::{Result, TokenError, TokenErrorCause};
 

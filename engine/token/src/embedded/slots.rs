@@ -8,21 +8,17 @@
 //! A new token stores its storage key under an empty PIN until it has its own. On a disk, that would stay in the free
 //! blocks. So a token is created in a slot whose database is in memory, and is copied when it is complete.
 
+use super::sqlite_sync::open_durably;
+use crate::backend::Module;
+use crate::{Result, TokenError};
+use cryptoki_sys::CKR_CRYPTOKI_ALREADY_INITIALIZED;
+use keyraft_core::domain::pkcs11_names::return_value;
+use keyraft_core::temporary::TemporaryPath;
+use parking_lot::Mutex;
 use std::fmt::Write as _;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
-
-use cryptoki_sys::CKR_CRYPTOKI_ALREADY_INITIALIZED;
-use keyraft_core::domain::pkcs11_names::return_value;
-use keyraft_core::limits;
-use keyraft_core::temporary::TemporaryPath;
-use parking_lot::Mutex;
-
-use super::sqlite_sync::open_durably;
-use crate::backend::{Module, Session};
-use crate::error::Fault;
-use crate::{Result, TokenError};
 
 /// The file name of the database in a token's directory.
 pub(crate) const DATABASE: &str = "token.sql";
@@ -166,71 +162,6 @@ impl Registry {
         let config = self.links.join("slots.toml");
         fs::write(&config, text)?;
         Ok(config)
-    }
-}
-
-// kryoptic opens or closes a session only while no other call is in progress, and lets all later calls wait for that. So
-// during a slow call, sessions are taken from a reserve and returned to it.
-
-/// One for each stream, and two for each thread of a token with the default settings and some more.
-const RESERVE: usize = limits::STREAMS_MAX + 32;
-
-/// The reserve of one token. It is empty until the first slow call.
-#[derive(Default)]
-pub(crate) struct SpareSessions(Mutex<State>);
-
-#[derive(Default)]
-struct State {
-    slow_calls: usize,
-    unused: Vec<Session>,
-    /// They are closed as soon as that is possible, which destroys what they have left behind.
-    returned: Vec<Session>,
-}
-
-/// A slow call, until this is dropped.
-pub(crate) struct Reservation<'a>(&'a SpareSessions);
-
-impl SpareSessions {
-    pub fn reserve(&self, module: &'static Module, slot: u64) -> Reservation<'_> {
-        let mut state = self.0.lock();
-        if state.slow_calls == 0 {
-            let missing = RESERVE.saturating_sub(state.unused.len());
-            state.unused.extend((0..missing).map_while(|_| module.open(slot).ok()));
-        }
-        state.slow_calls += 1;
-        Reservation(self)
-    }
-
-    /// Opens a session of the embedded token. No slow call begins meanwhile.
-    pub fn open(&self, module: &'static Module, slot: u64) -> Result<Session, Fault> {
-        let mut state = self.0.lock();
-        let spare = (state.slow_calls > 0).then(|| state.returned.pop().or_else(|| state.unused.pop()));
-        spare.flatten().map_or_else(|| module.open(slot), Ok)
-    }
-
-    pub fn close(&self, session: Session) {
-        let mut state = self.0.lock();
-        if state.slow_calls > 0 {
-            session.cancel_operations();
-            state.returned.push(session);
-        } else {
-            drop(session);
-        }
-    }
-
-    /// The last session of a token ends its login.
-    pub fn close_all(&self) {
-        self.0.lock().unused.clear();
-    }
-}
-
-impl Drop for Reservation<'_> {
-    fn drop(&mut self) {
-        let mut state = self.0.0.lock();
-        state.slow_calls -= 1;
-        if state.slow_calls == 0 {
-            state.returned.clear();
-        }
     }
 }
 
