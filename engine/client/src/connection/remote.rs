@@ -207,29 +207,24 @@ impl TlsStream {
 
 impl Pipe for TlsStream {
     fn send_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.tls.send_all(bytes).map_err(timeout_error)
+        self.tls.send_all(bytes)
     }
 
     fn receive(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        self.tls.receive(bytes).map_err(timeout_error)
+        self.tls.receive(bytes)
     }
-}
-
-/// The kernel reports a timeout as `WouldBlock`, which the TLS library takes for "no data yet".
-fn timeout_error(error: io::Error) -> io::Error {
-    if error.kind() == io::ErrorKind::WouldBlock { io::ErrorKind::TimedOut.into() } else { error }
 }
 
 /// The TLS library needs a reader and a writer.
 impl Read for DeadlineStream<Socket> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        self.receive(bytes).map_err(timeout_error)
+        self.receive(bytes)
     }
 }
 
 impl<S: AsFd> Write for DeadlineStream<S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.send(bytes).map_err(timeout_error)
+        self.send(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {

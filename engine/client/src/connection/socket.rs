@@ -50,16 +50,15 @@ impl Socket {
     /// Connects. Every wait ends at the deadline, even if signals interrupt it.
     pub fn connect(address: &impl Address, deadlines: Deadlines) -> io::Result<Self> {
         let socket = Self::new(address.family(), SocketFlags::empty())?;
-        let mut limit = deadlines.begin();
-        loop {
-            sockopt::set_socket_timeout(&socket, sockopt::Timeout::Send, Some(limit.remaining()?))?;
+        deadlines.wait(|limit| {
+            sockopt::set_socket_timeout(&socket, Timeout::Send, Some(limit))?;
             match connect(&socket, address) {
-                Ok(()) | Err(Errno::ISCONN) => return Ok(socket),
-                Err(Errno::INTR) => limit.interrupted(),
-                Err(Errno::INPROGRESS | Errno::ALREADY) => return Err(io::ErrorKind::TimedOut.into()),
-                Err(error) => return Err(error.into()),
+                Err(Errno::ISCONN) => Ok(()),
+                Err(Errno::INPROGRESS | Errno::ALREADY) => Err(Errno::AGAIN),
+                result => result,
             }
-        }
+        })?;
+        Ok(socket)
     }
 
     /// Starts to connect. The socket stays non-blocking until [`Socket::set_blocking`].
@@ -116,35 +115,30 @@ pub(super) struct Deadlines {
 }
 
 impl Deadlines {
-    /// Starts to wait for the next byte.
-    pub fn begin(self) -> WaitLimit {
-        WaitLimit { deadlines: self, first_signal: None }
-    }
-}
-
-/// A wait for one byte.
-#[derive(Debug)]
-pub(super) struct WaitLimit {
-    deadlines: Deadlines,
-    /// Set once a signal interrupted the wait: before that, no time needs to be measured.
-    first_signal: Option<Instant>,
-}
-
-impl WaitLimit {
-    /// The remaining time. An error once none is left.
-    pub fn remaining(&self) -> io::Result<Duration> {
-        let now = Clock.now();
-        let byte_timeout = self.first_signal.map_or(self.deadlines.byte_timeout, |first_signal| {
-            self.deadlines.byte_timeout.saturating_sub(now.saturating_duration_since(first_signal))
-        });
-        let remaining = self.deadlines.deadline.saturating_duration_since(now).min(byte_timeout);
-        if remaining.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(remaining) }
-    }
-
-    /// Called after a signal: the wait continues for the remaining time. The time before the first signal is
-    /// waited again, so that calls without signals need not read the clock.
-    pub fn interrupted(&mut self) {
-        self.first_signal.get_or_insert_with(|| Clock.now());
+    /// Repeats a system call, which gets its timeout, until it has a result or the time is over. On a socket that does not
+    /// block, it times out at once, unless the deadline is nearer than `byte_timeout`.
+    fn wait<T>(self, mut call: impl FnMut(Duration) -> Result<T, Errno>) -> io::Result<T> {
+        // The time before the first signal is waited again. It may have passed while this process was stopped.
+        let mut first_signal = None;
+        loop {
+            let now = Clock.now();
+            let silence = now.saturating_duration_since(first_signal.unwrap_or(now));
+            let silence_left = self.byte_timeout.saturating_sub(silence);
+            let time_left = self.deadline.saturating_duration_since(now);
+            if time_left.is_zero() || silence_left.is_zero() {
+                break;
+            }
+            match call(time_left.min(silence_left)) {
+                Err(Errno::INTR) => first_signal = first_signal.or(Some(Clock.now())),
+                // The kernel counts ticks, which lag on a busy virtual machine, so its timeout can expire early. The
+                // failover would take a timeout before the deadline for a silent member.
+                Err(Errno::AGAIN) if time_left <= silence_left => {}
+                Err(Errno::AGAIN) => break,
+                result => return Ok(result?),
+            }
+        }
+        // Not `WouldBlock`, which the TLS library takes for "no data yet".
+        Err(io::ErrorKind::TimedOut.into())
     }
 }
 
@@ -165,14 +159,10 @@ impl<S: AsFd> DeadlineStream<S> {
 
     /// Sends a part of the data, and returns its length. A closed connection is an error and not a SIGPIPE.
     pub fn send(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut limit = self.deadlines.begin();
-        loop {
-            self.send_timeout.set(&self.stream, Timeout::Send, limit.remaining()?)?;
-            match send(&self.stream, bytes, SendFlags::NOSIGNAL) {
-                Err(Errno::INTR) => limit.interrupted(),
-                sent => return Ok(sent?),
-            }
-        }
+        self.deadlines.wait(|limit| {
+            self.send_timeout.set(&self.stream, Timeout::Send, limit)?;
+            send(&self.stream, bytes, SendFlags::NOSIGNAL)
+        })
     }
 }
 
@@ -192,14 +182,10 @@ impl<S: AsFd> Pipe for DeadlineStream<S> {
     }
 
     fn receive(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let mut limit = self.deadlines.begin();
-        loop {
-            self.receive_timeout.set(&self.stream, Timeout::Recv, limit.remaining()?)?;
-            match recv(&self.stream, &mut *bytes, RecvFlags::empty()) {
-                Err(Errno::INTR) => limit.interrupted(),
-                received => return Ok(received?.0),
-            }
-        }
+        self.deadlines.wait(|limit| {
+            self.receive_timeout.set(&self.stream, Timeout::Recv, limit)?;
+            Ok(recv(&self.stream, &mut *bytes, RecvFlags::empty())?.0)
+        })
     }
 }
 
@@ -208,11 +194,44 @@ impl<S: AsFd> Pipe for DeadlineStream<S> {
 struct SocketTimeout(Option<Duration>);
 
 impl SocketTimeout {
-    fn set(&mut self, socket: impl AsFd, kind: Timeout, remaining: Duration) -> io::Result<()> {
+    fn set(&mut self, socket: impl AsFd, kind: Timeout, remaining: Duration) -> Result<(), Errno> {
         if self.0 != Some(remaining) {
             sockopt::set_socket_timeout(socket, kind, Some(remaining))?;
             self.0 = Some(remaining);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The timeouts of the system calls in a wait that times out. Each call fails after the given time. All are in ms.
+    fn timeouts(deadline: u64, byte_timeout: u64, calls: &[(u64, Errno)]) -> Vec<u128> {
+        Clock.advance(Duration::ZERO);
+        let deadline = Clock.now() + Duration::from_millis(deadline);
+        let deadlines = Deadlines { deadline, byte_timeout: Duration::from_millis(byte_timeout) };
+        let mut timeouts = Vec::new();
+        let result = deadlines.wait::<()>(|limit| {
+            let (time, errno) = calls[timeouts.len()];
+            timeouts.push(limit.as_millis());
+            Clock.advance(Duration::from_millis(time));
+            Err(errno)
+        });
+        assert_eq!(result.map_err(|error| error.kind()), Err(io::ErrorKind::TimedOut));
+        timeouts
+    }
+
+    #[test]
+    fn wait_lasts_until_the_deadline_although_the_kernel_ends_it_early() {
+        assert_eq!(timeouts(40, 900, &[(38, Errno::AGAIN), (4, Errno::AGAIN)]), [40, 2]);
+    }
+
+    #[test]
+    fn silence_ends_a_wait_and_only_the_first_signal_extends_it() {
+        assert_eq!(timeouts(2000, 900, &[(0, Errno::AGAIN)]), [900]);
+        let signals = [(1000, Errno::INTR), (500, Errno::INTR), (400, Errno::INTR)];
+        assert_eq!(timeouts(5000, 900, &signals), [900, 900, 400]);
     }
 }
