@@ -56,7 +56,7 @@ impl Router {
         let started = self.cx.clock.now();
         let deadline = started + request.timeout(self.cx.timeouts.change());
         let waits_until = started + request.time_left();
-        let last_try = waits_until.min(started + patience);
+        let last_try = started + patience.min(time_for_attempts(request.time_left()));
 
         let mut losses = Losses::of_request(&request);
         // With an id, a repeated removal gets its first result, so "not found" is true.
@@ -170,6 +170,13 @@ impl Router {
     }
 }
 
+/// How long a member repeats a request whose caller waits this long. The reason why it fails has to arrive in time, also from a
+/// busy member. Otherwise the caller would know neither the reason nor that nothing was changed. It uses the rest itself.
+fn time_for_attempts(caller_waits: Duration) -> Duration {
+    let time = caller_waits.min(limits::OVERALL);
+    time - (time / 4).min(limits::MEMBER_DEAD)
+}
+
 // A request may be what crashes the members that execute it, so it may cost at most two of them.
 
 /// The members that were lost while they executed one request. The default is for a member's own request.
@@ -236,6 +243,7 @@ impl Losses {
 mod tests {
     use FailureKind as Failed;
     use FailureKind::{Busy, Deadline, MemberLost, NotFound, NotPrimary, Suspect};
+    use keyraft_core::clock::Clock;
     use keyraft_protocol::SlotRequest;
 
     use super::*;
@@ -263,6 +271,23 @@ mod tests {
                 router.at_primary(ClientRequest::RemoveMember(MemberId(2)), limits::OVERALL, here).await;
             assert_eq!(result.err().map(|failure| failure.kind), expected);
         }
+    }
+
+    #[tokio::test]
+    async fn last_attempt_leaves_time_for_its_error_to_reach_the_caller() {
+        let (router, left) = (router().await, parking_lot::Mutex::new(Vec::new()));
+        let mut call = SlotCall::new(SlotRequest::AwaitMembers);
+        call.set_time_left(Duration::from_millis(800));
+        let here = |request: ClientRequest| {
+            left.lock().push(request.time_left().as_millis());
+            Clock.advance(limits::RETRY_PAUSE);
+            async { Err(ApiError::new(Busy, "it failed")) }
+        };
+        Clock.advance(Duration::ZERO);
+        let result = router.at_primary(ClientRequest::Slot(call.into()), limits::OVERALL, here).await;
+        assert_eq!(result.err().map(|failure| failure.kind), Some(Busy));
+        assert_eq!(*left.lock(), [800, 700, 600, 500, 400]);
+        assert_eq!(time_for_attempts(limits::CALLER_WAITS_MAX), limits::OVERALL - limits::MEMBER_DEAD);
     }
 
     #[tokio::test]
