@@ -5,7 +5,7 @@ use super::member_reports::is_recent;
 use super::{Primary, lease};
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, internal};
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use keyraft_core::domain::{Feature, LeaveReason, LogIndex, MemberId};
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
@@ -161,12 +161,12 @@ impl Primary {
         let listed = state.members().filter(|(_, row)| row.sync_state != SyncState::OutOfSync(None));
         let removed = state.members_lacking(index).filter(|member| state.member(*member).is_none());
         let may_serve = listed.map(|(id, _)| id).chain(removed).filter(|member| !state.is_fenced(*member));
-        let lacks = async |member| {
-            (state.member(member).is_none() || !self.has_stored(member, index).await).then_some(member)
+        let confirm = async |member| {
+            let has_stored = state.member(member).is_some() && self.has_stored(member, index).await;
+            has_stored.then_some(()).ok_or(member)
         };
-        let Some(member) = join_all(may_serve.map(lacks)).await.into_iter().flatten().next() else {
-            return Ok(());
-        };
+        // A member that is away fails at once, so the error names it, and not one whose disk is slow.
+        let Err(member) = try_join_all(may_serve.map(confirm)).await else { return Ok(()) };
         let text = format!(
             "{member} ('{}') may lack the latest changes, and uses keys without them while it is cut off: bring it \
              back, or state with 'keyraft member remove' that its machine is off",
