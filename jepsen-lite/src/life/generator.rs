@@ -65,6 +65,7 @@ pub struct Generator {
     planned: VecDeque<String>,
     serial: u32,
     has_rules: bool,
+    restores_peers: bool,
 }
 
 impl Generator {
@@ -97,7 +98,8 @@ impl Generator {
         planned.extend(topics.contains(&Topic::Backups).then(|| "backup".into()));
         let has_rules = is_simulated && seed % 3 == 2;
         planned.extend(has_rules.then(|| format!("rule m0 {} set", ["group", DEFAULT][seed as usize % 2])));
-        Self { has_rules, rng, value_rng: Rng::new(seed.rotate_left(32) ^ 1), topics, planned, serial: 0 }
+        let (value_rng, restores_peers) = (Rng::new(seed.rotate_left(32) ^ 1), is_simulated && seed % 2 == 0);
+        Self { has_rules, restores_peers, rng, value_rng, topics, planned, serial: 0 }
     }
 
     pub fn next(&mut self, life: &Life<'_>) -> Step {
@@ -124,6 +126,7 @@ impl Generator {
             planned: VecDeque::new(),
             serial: self.serial,
             has_rules: self.has_rules,
+            restores_peers: false,
         };
         own.topics.extend(self.has_rules.then_some(Topic::Approvals));
         let line = (0..TRIES).find_map(|_| {
@@ -184,6 +187,9 @@ impl Generator {
         let mut words = Vec::from_iter(beginning.split(' ').map(String::from));
         if beginning == CHANGE {
             words[0] = self.draw_operation(|one| matches!(one.topic, Topic::Keys | Topic::Access));
+        }
+        if self.restores_peers && words[0] == "restore" {
+            words[0] = "restore-peers".into();
         }
         let operation = named(&words[0])?;
         if operation.topic == Topic::SimulatedFaults && !life.site.is_simulated() {

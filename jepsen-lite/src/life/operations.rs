@@ -168,6 +168,8 @@ operations! {
         // In the place of `init`.
         0 "form" [OneOf(&["2", "3", "4"]), OneOf(&["ordinary", "locked"])]
             |life, s| life.form(s.number(0) as usize, s.word(1) == "locked");
+        // In the place of `restore`. The machines up to this one are the peers.
+        0 "restore-peers" [Machine, Backup] |life, s| life.restore_peers(s.machine(0) + 1, s.number(1));
         1 "cut-power" [Members] |life, s| life.act_on(&s.machines(0), Action::CutPower);
         2 "isolate" [Member] |life, s| life.act_on(&[s.machine(0)], Action::Isolate(true));
         1 "reconnect" [Members] |life, s| life.act_on(&s.machines(0), Action::Isolate(false));

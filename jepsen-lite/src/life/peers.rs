@@ -1,4 +1,4 @@
-//! How a group begins, and machines that join it with a join secret, leave it, and come back.
+//! How a group begins or is restored, and machines that join it with a join secret, leave it, and come back.
 
 use super::model::Model;
 use super::operator::{Check, Checked, Life, NEW_TOKEN};
@@ -48,11 +48,46 @@ impl Life<'_> {
             self.act(machine, Action::ExpectGroup { peers, is_locked });
             self.act(machine, Action::Start);
         }
+        self.wait_for_peers(peers, |_| {})?;
+        self.model.begin_epoch(Model::initial());
+        self.bring_to_ok(peers).map(drop)
+    }
+
+    /// Gives up all members, and restores a backup on the first of the peers, which the others join by themselves.
+    pub fn restore_peers(&mut self, peers: usize, number: u32) -> Checked {
+        let Some(is_locked) = self.backups.get(&number).map(|backup| backup.is_locked) else { return Ok(()) };
+        self.members().into_iter().for_each(|member| self.erase(member));
+        for machine in 0..peers {
+            self.install_newest(machine);
+            self.act(machine, Action::ExpectGroup { peers, is_locked });
+        }
+        (1..peers).for_each(|machine| self.act(machine, Action::Start));
+        self.restore(0, number)?;
+        self.wait_for_peers(peers, |life| {
+            let waiting = Vec::from_iter((1..peers).filter(|at| life.machines[*at].member.is_none()));
+            // A restore ends the acceptance of tokens, and keeps the rule that guards invitations.
+            for machine in waiting.into_iter().filter(|_| is_locked) {
+                let _ = life.attempt(0, &format!("token accept {}", life.site.name(machine)));
+            }
+            life.model.state().is_some_and(|state| !state.rules.is_empty()).then(|| life.approve_all(0));
+        })?;
+        self.act(0, Action::SetPeers(None));
+        self.count(if is_locked {
+            "locked groups restored with peers"
+        } else {
+            "groups restored with peers"
+        });
+        Ok(())
+    }
+
+    /// Waits until the first machines have members. `admit` does what they need from an operator.
+    fn wait_for_peers(&mut self, peers: usize, admit: impl Fn(&mut Self)) -> Checked {
         let end = self.site.now() + self.patience(60);
         while self.members().len() < peers {
             if self.site.now() > end {
                 return Check::Recovery.fails("the peers do not form a group");
             }
+            admit(self);
             self.pause(Duration::from_millis(200))?;
             let found = Vec::from_iter((0..peers).filter_map(|at| Some((at, self.latest_status(at)?))));
             // The process that has found the group ends, which that of a member must not.
@@ -62,8 +97,7 @@ impl Life<'_> {
                 self.act(at, Action::SetPeers(None));
             }
         }
-        self.model.begin_epoch(Model::initial());
-        self.bring_to_ok(peers).map(drop)
+        Ok(())
     }
 
     /// `member leave`, after which the others must have a quorum.

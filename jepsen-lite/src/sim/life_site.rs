@@ -17,7 +17,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture, join_all};
 use keyraft_client::operator_folder::CERTIFICATE;
 use keyraft_core::domain::{Fingerprint, Name, Release};
-use keyraft_engine::member::{InitGroup, RecoveryPlan, VerifiedBackup, data_dir};
+use keyraft_engine::member::{InitGroup, RecoveryPlan, VerifiedBackup, data_dir, wait_until_peers_are_empty};
 use keyraft_engine::transport::{Caller, JoinConnector, JoinTarget, pki};
 use keyraft_node::cli::Cli;
 use keyraft_node::command::Command;
@@ -237,11 +237,16 @@ impl SimulatedSite {
             Command::Backup(BackupCommand::Restore { options, keys: None, .. }) => {
                 let key = read_key(&options.recovery_key);
                 let (file, accepted) = (options.file.clone(), options.accept_token.clone());
-                let unconfirmed = options.accept_unconfirmed;
+                let (unconfirmed, formation) = (options.accept_unconfirmed, machine.formation.clone());
                 Box::pin(async move {
                     let backup = VerifiedBackup::open(std::fs::File::open(file)?, key)?
                         .accepting_unconfirmed(unconfirmed)?;
                     data_dir::prepare(&config.dir)?;
+                    // With peers, it stands for `setup --peers --restore`.
+                    if let Some(formation) = formation {
+                        let peers = SimJoinConnector { network, machine: index };
+                        wait_until_peers_are_empty(&config, &formation, backup.summary(), &peers).await?;
+                    }
                     let log = disk.log()?;
                     backup.accepting(accepted.as_slice()).restore(&config, log, disk.store()).await?;
                     Ok(Vec::new())

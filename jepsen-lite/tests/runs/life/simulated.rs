@@ -45,6 +45,8 @@ fn scripts_pass_and_have_every_operation() {
         "members stopped after can-stop",
         "members replaced by peers",
         "members of a locked group replaced by peers",
+        "groups restored with peers",
+        "locked groups restored with peers",
         "commands that were approved",
         "approvals that were used later",
         "approvals of a suspended operator refused",
