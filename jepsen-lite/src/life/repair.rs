@@ -27,11 +27,6 @@ fn names_conflict(status: &Value, member: &Value) -> bool {
     status["conflicts"].as_array().is_some_and(|all| all.contains(member))
 }
 
-fn waits_for_ceremony(status: &Value, row: &Value) -> bool {
-    row["answers"] == true
-        && status["lock"]["waiting"].as_array().is_some_and(|all| all.contains(&row["member"]))
-}
-
 fn needs_ceremony(status: &Value) -> bool {
     has_items(&status["lock"]["due"]) || status["lock"]["ceremony"]["applied"] == false
 }
@@ -79,6 +74,14 @@ impl Life<'_> {
         Check::Recovery.fails(format!("{what}: {} {}", status["summary"], status["findings"]))
     }
 
+    /// A ceremony serves only the members that answer the primary.
+    fn waits_for_ceremony(&self, status: &Value, row: &Value) -> bool {
+        let primary = self.statuses.values().find(|other| other["answered_by"] == status["primary"]);
+        let answers = |seen: &Value| seen["member"] == row["member"] && seen["answers"] == true;
+        rows(primary.unwrap_or(status)).iter().any(answers)
+            && status["lock"]["waiting"].as_array().is_some_and(|all| all.contains(&row["member"]))
+    }
+
     fn is_upgraded(&self, status: &Value) -> bool {
         let common = self.members().into_iter().map(|machine| self.machines[machine].level.0).min();
         status["feature_level"].as_u64() >= common.map(u64::from)
@@ -94,7 +97,7 @@ impl Life<'_> {
                     |row: &Value| self.machine_of(row).is_none() || names_conflict(status, &row["member"]);
                 let is_ready = |row: &Value| row["answers"] == true && row["in_sync"] == true;
                 let all_are_ready =
-                    rows(status).iter().all(|row| is_ready(row) || waits_for_ceremony(status, row));
+                    rows(status).iter().all(|row| is_ready(row) || self.waits_for_ceremony(status, row));
                 status["can_change"] == true
                     && status["confirmed"] != false
                     && rows(status).iter().any(|row| is_ready(row) && !is_gone(row))
@@ -119,7 +122,7 @@ impl Life<'_> {
         let status = self.statuses[&at].clone();
         let is_lost = |row: &&Value| {
             let is_out =
-                (row["in_sync"] != true || row["serving"] != true) && !waits_for_ceremony(&status, row);
+                (row["in_sync"] != true || row["serving"] != true) && !self.waits_for_ceremony(&status, row);
             self.machine_of(row).is_none() || names_conflict(&status, &row["member"]) || has_waited && is_out
         };
         let lost =
@@ -227,7 +230,7 @@ impl Life<'_> {
             let mut place = Place { partition: DEFAULT.into(), ..key.place };
             if self.model.possible().iter().any(|one| one.state.keys_at(&place).any(|other| other.protected))
             {
-                place.partition = format!("back-{value}");
+                place.partition = format!("back{value}");
                 let line = format!("partition create {}", place.partition);
                 self.change(at, &line, &Change::CreatePartition(place.partition.clone()))?;
             }
