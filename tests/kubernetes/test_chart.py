@@ -246,9 +246,17 @@ def test_jobs_with_folders_of_their_own_work_under_an_approval_rule(release, bac
     run(*UPGRADE, "--set=backup.schedule=@yearly,backup.operatorSecret=,jobs.operatorSecret=")
 
 
+def uninstall():
+    """Helm's own --wait can fail after seconds, while the pods still end."""
+    manifest = run("helm", "get", "manifest", "keyraft")
+    run("helm", "uninstall", "keyraft", "--cascade=foreground")
+    query = ("kubectl", "get", "--filename=-", "--ignore-not-found", "--output=json")
+    eventually("the release is gone", lambda: "deletionTimestamp" not in run(*query, stdin=manifest))
+
+
 def test_group_survives_an_uninstall(release):
     members, values = release.members(), run("helm", "get", "values", "keyraft", "--output=json")
-    run("helm", "uninstall", "keyraft", "--wait", "--cascade=foreground")
+    uninstall()
     run("helm", "install", "keyraft", CHART, "--wait", "--values=-", stdin=values)
     release.expect_group(3)
     assert release.members() == members
@@ -266,7 +274,7 @@ def test_backup_is_restored_without_the_private_key_in_the_cluster(release, back
     release.expect_no_new_group()
     values = run("helm", "get", "values", "keyraft", "--output=json")
     assert json.loads(values)["createGroup"]
-    run("helm", "uninstall", "keyraft", "--wait", "--cascade=foreground")
+    uninstall()
     run("kubectl", "delete", "pvc", "--selector=app.kubernetes.io/component=member")
     assert "has had a group" in refusal("helm", "install", "keyraft", CHART, "--values=-", stdin=values)
     run("helm", "install", "keyraft", CHART, "--no-hooks", "--values=-", "--set=createGroup=false", stdin=values)
@@ -290,7 +298,7 @@ def test_backup_is_restored_without_the_private_key_in_the_cluster(release, back
 
 
 def test_rendered_chart_creates_a_group_only_on_request(release):
-    run("helm", "uninstall", "keyraft", "--wait", "--cascade=foreground")
+    uninstall()
     run("kubectl", "delete", "pvc,job,configmap", "--selector=app.kubernetes.io/instance=keyraft")
     options = ("keyraft", CHART, "--set-file=recoveryKey=recovery/recovery.pem")
     assert "createGroup=true" in refusal("helm", "install", *options)
