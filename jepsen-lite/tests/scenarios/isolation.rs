@@ -136,7 +136,9 @@ fn keys_stay_usable_without_a_quorum() {
             refused.kind == FailureKind::NoQuorum && refused.message.contains("no other was elected"),
             "{refused:?}"
         );
-        assert_within(time, QUORUM_WAIT - RETRY_PAUSE..=QUORUM_WAIT + ROUND_TRIP);
+        // The rest of the time is left to the caller, which repeats the request.
+        let last_try = QUORUM_WAIT * 3 / 4;
+        assert_within(time, last_try - RETRY_PAUSE..=last_try + ROUND_TRIP);
         assert_eq!(group.find(1, labelled("kept")), Ok(vec![key]));
         assert_eq!(group.find(1, labelled("other")), Err(FailureKind::NoQuorum), "it may exist");
         group.act(1, Action::Stop);
