@@ -98,7 +98,8 @@ impl Generator {
         planned.extend(topics.contains(&Topic::Backups).then(|| "backup".into()));
         let has_rules = is_simulated && seed % 3 == 2;
         planned.extend(has_rules.then(|| format!("rule m0 {} set", ["group", DEFAULT][seed as usize % 2])));
-        let (value_rng, restores_peers) = (Rng::new(seed.rotate_left(32) ^ 1), is_simulated && seed % 2 == 0);
+        let (value_rng, restores_peers) =
+            (Rng::new(seed.rotate_left(32) ^ 1), is_simulated && seed.is_multiple_of(2));
         Self { has_rules, restores_peers, rng, value_rng, topics, planned, serial: 0 }
     }
 
