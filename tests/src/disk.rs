@@ -18,6 +18,11 @@ pub fn assert_own_mount(at: &Path) {
     assert!(is_own, "{}: the test's disk is not mounted there", at.display());
 }
 
+/// The free space of a file system in bytes.
+pub fn free(at: &Path) -> u64 {
+    rustix::fs::statvfs(at).map(|found| found.f_bavail * found.f_frsize).expect("is mounted")
+}
+
 /// Writes to a file in the root of a test's own file system until that is full.
 pub fn fill(path: &Path) {
     assert_own_mount(path.parent().expect("is in a directory"));
@@ -63,7 +68,7 @@ impl TestDisk {
 
     /// The free space in bytes.
     pub fn free(&self) -> u64 {
-        rustix::fs::statvfs(&self.0).map(|found| found.f_bavail * found.f_frsize).expect("is mounted")
+        free(&self.0)
     }
 
     /// Writes to a file until the file system is full.

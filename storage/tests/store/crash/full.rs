@@ -127,8 +127,7 @@ fn restart_on_a_full_disk(disk: &Path, fill: &dyn Fn() -> PathBuf) {
                 let opener = Worker::start("opener", round, &dir);
                 std::thread::sleep(time);
                 // Only what is free now. Writing until an error could take the whole reserve, as each start gives more of it.
-                let stat = rustix::fs::statvfs(disk).expect("is mounted");
-                let written = std::fs::write(&filler, vec![0; (stat.f_bavail * stat.f_frsize) as usize]);
+                let written = std::fs::write(&filler, vec![0; disk::free(disk) as usize]);
                 assert!(written.err().is_none_or(|error| error.kind() == std::io::ErrorKind::StorageFull));
                 drop(opener.work(time, kill));
                 // The space that the killed process used is free again.
