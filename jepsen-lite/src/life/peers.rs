@@ -63,13 +63,10 @@ impl Life<'_> {
         }
         (1..peers).for_each(|machine| self.act(machine, Action::Start));
         self.restore(0, number)?;
+        // A restore ends the acceptance of tokens, and keeps the rule that guards invitations.
         self.wait_for_peers(peers, |life| {
             let waiting = Vec::from_iter((1..peers).filter(|at| life.machines[*at].member.is_none()));
-            // A restore ends the acceptance of tokens, and keeps the rule that guards invitations.
-            for machine in waiting.into_iter().filter(|_| is_locked) {
-                let _ = life.attempt(0, &format!("token accept {}", life.site.name(machine)));
-            }
-            life.model.state().is_some_and(|state| !state.rules.is_empty()).then(|| life.approve_all(0));
+            waiting.into_iter().for_each(|machine| life.admit_peer(machine, 0, is_locked));
         })?;
         self.act(0, Action::SetPeers(None));
         self.count(if is_locked {
@@ -78,6 +75,16 @@ impl Life<'_> {
             "groups restored with peers"
         });
         Ok(())
+    }
+
+    fn has_rule(&self) -> bool {
+        self.model.state().is_some_and(|state| !state.rules.is_empty())
+    }
+
+    /// Does at one member what a waiting peer needs from an operator.
+    fn admit_peer(&mut self, machine: usize, at: usize, is_locked: bool) {
+        self.has_rule().then(|| self.approve_all(at));
+        is_locked.then(|| self.attempt(at, &format!("token accept {}", self.site.name(machine))));
     }
 
     /// Waits until the first machines have members. `admit` does what they need from an operator.
@@ -148,11 +155,9 @@ impl Life<'_> {
         }
         self.install_newest(machine);
         let line = format!("init {NEW_TOKEN} --timeout 120");
-        let accept = format!("token accept {}", self.site.name(machine));
-        let has_rule = self.model.state().is_some_and(|state| !state.rules.is_empty());
+        let has_rule = self.has_rule();
         let mut join = || {
-            has_rule.then(|| self.approve_all(others[0]));
-            is_locked.then(|| self.attempt(others[0], &accept));
+            self.admit_peer(machine, others[0], is_locked);
             self.command(machine, &line)
         };
         // The removal of the namesake ends the first acceptance, which only a token with ways out needs.
