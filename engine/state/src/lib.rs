@@ -207,6 +207,8 @@ pub struct State {
     recovery: smk::recovery_keys::RecoveryChanges,
 
     objects: OrdMap<ObjectId, Object>,
+    /// Follows from the objects.
+    generations: objects::generations::GenerationCounts,
     recorded_uses: partitions::recorded_uses::RecordedUses,
     pending: OrdSet<RequestId>,
     object_ids: objects::ids::ObjectIds,

@@ -21,11 +21,23 @@ impl State {
         request: &RequestContext,
         change: ManagementChange,
     ) -> Applied {
+        let objects = match &change {
+            ManagementChange::Partition(_, keyraft_core::domain::PartitionChange::Move(moved, _)) => {
+                moved.clone()
+            }
+            _ => Vec::new(),
+        };
         let result = self.apply_management_change(index, change);
+        let objects = if result.is_ok() { objects } else { Vec::new() };
         let group_data_changed = result.is_ok();
         let state = result.map_or_else(RequestState::Rejected, |()| RequestState::Applied);
         self.requests.record(request, index, state.clone());
-        Ok(Effects { outcome: CommandResult::Request(state), group_data_changed, ..Effects::default() })
+        Ok(Effects {
+            outcome: CommandResult::Request(state),
+            objects,
+            group_data_changed,
+            ..Effects::default()
+        })
     }
 
     pub(crate) fn add_client(

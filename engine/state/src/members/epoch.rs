@@ -107,7 +107,7 @@ impl State {
         self.record_admitted_generation(member);
         self.next_member = next_member;
         self.object_ids.next = next_object;
-        self.objects = objects.into_iter().map(|object| (object.content.object, object)).collect();
+        objects.into_iter().for_each(|object| self.insert_object(object));
     }
 
     /// Completes the first state of a restored group, which [`State::survived_by`] has made from `lost`.

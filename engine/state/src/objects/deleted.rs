@@ -318,7 +318,7 @@ impl State {
     fn revive(&mut self, id: ObjectId) {
         if let Some(KeptObject { content, class, partition, .. }) = self.deleted.kept.remove(id) {
             let (phase, excluded, index) = (Phase::Active, BTreeMap::new(), self.applied);
-            self.objects.insert(id, Object { content, class, not_approved: None, phase, excluded, index });
+            self.insert_object(Object { content, class, not_approved: None, phase, excluded, index });
             self.place(id, Placement { partition, ..Placement::default() });
         }
     }
@@ -417,6 +417,7 @@ pub(crate) struct KeptTable {
     pub restoring: OrdSet<(RequestId, ObjectId)>,
     evictable: OrdSet<EvictionKey>,
     usage: OrdMap<(Scope, Pool), QuotaUsage>,
+    pub generations: super::generations::GenerationCounts,
 }
 
 impl KeptTable {
@@ -484,6 +485,7 @@ impl KeptTable {
 
     pub fn remove(&mut self, id: ObjectId) -> Option<KeptObject> {
         let row = self.rows.remove(&id)?;
+        self.generations.remove(row.content, row.class);
         match row.awaits_finality {
             Some(deletion) => drop(self.awaiting_finality.remove(&(deletion, id))),
             None => drop(self.by_expiry.remove(&(row.expires_ms, id))),
@@ -517,6 +519,7 @@ impl KeptTable {
             used.objects += 1;
             used.bytes += u64::from(row.bytes);
         }
+        self.generations.add(row.content, row.class);
         self.rows.insert(id, row);
     }
 }

@@ -12,6 +12,7 @@
 pub(crate) mod backups; // the last backup
 pub(crate) mod deleted; // keeps, purges and expires deleted objects
 pub(crate) mod erasure; // earlier versions of keys that members erase
+pub(crate) mod generations; // counts the envelopes of each generation
 pub(crate) mod ids; // reserves the ids of objects
 pub(crate) mod quotas; // the quotas of clients
 pub(crate) mod tombstones; // the destroyed objects that KMIP clients can ask about
@@ -140,7 +141,9 @@ impl State {
     pub(crate) fn remove_objects(&mut self, ids: &[ObjectId]) {
         for id in ids {
             self.uncount_for_backup(*id);
-            self.objects.remove(id);
+            if let Some(object) = self.objects.remove(id) {
+                self.generations.remove(object.content, object.class);
+            }
             self.quotas.release_object(*id);
             self.partitions.unplace(*id);
         }

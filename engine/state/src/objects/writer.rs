@@ -54,10 +54,8 @@ impl ObjectWriter<'_> {
                 excluded.extend(self.state.fips_exclusions());
             }
             let phase = Phase::Creating(self.request.id);
-            self.state.objects.insert(
-                content.object,
-                Object { content, class, not_approved, phase, excluded, index: self.state.applied },
-            );
+            let index = self.state.applied;
+            self.state.insert_object(Object { content, class, not_approved, phase, excluded, index });
             self.state.count_for_backup(content.object);
             contents.push((content, envelope));
         }
@@ -168,7 +166,7 @@ impl ObjectWriter<'_> {
         if class != object.class {
             return Err(malformed("a new version must keep the object's class"));
         }
-        object.content = content;
+        self.state.generations.set_content(object, content);
         object.index = self.state.applied;
         let mut at = self.state.partitions.placement(id);
         at.creator_owns &= owner.is_none() || owner.as_ref() == self.state.quotas.owner_of(id);

@@ -117,6 +117,7 @@ macro_rules! released_parts {
                 $(*$part = $read(parts)?;)+
             })+
             state.partitions.list_protected();
+            state.generations = crate::objects::generations::GenerationCounts::of(&state.objects);
             Ok(())
         }
     };
@@ -135,7 +136,7 @@ released_parts! {
         },
         clients: Clients { details, old_keys },
         partitions: Partitions { all: partitions, last: last_partition, placements, grants, protected: _ },
-        retirements: _, origins: _,
+        retirements: _, origins: _, generations: _,
         pins: PartitionPins { default: default_pins, others: other_pins, old: old_pins },
     },
     1: value(applied), value(group), value(options), map(members), value(next_member), map(invites), map(smks),

@@ -89,21 +89,12 @@ impl State {
         confirmed(one).min(confirmed(other))
     }
 
-    /// True if anything in the state is encrypted under a generation. Reads all objects.
+    /// True if anything in the state is encrypted under a generation.
     pub fn uses_generation(&self, generation: Generation) -> bool {
         self.authority().is_some_and(|authority| authority.generation == generation)
             || self.kmip_authorities.stored().any(|authority| authority.generation == generation)
             || self.pins.uses_generation(generation)
-            || self.contents().any(|content| content.generation == generation)
-    }
-
-    /// The same for secret and private keys only.
-    pub(crate) fn has_keys_under(&self, generation: Generation) -> bool {
-        self.objects().any(|(_, row)| row.class.is_resident() && row.content.generation == generation)
-            || self
-                .deleted
-                .kept_after(None)
-                .any(|row| row.class.is_resident() && row.content.generation == generation)
+            || self.content_count_of(generation) > 0
     }
 
     /// True for an old, live generation that neither a member nor the state needs.
@@ -300,7 +291,7 @@ impl State {
                 && object.content.version == name.version
                 && object.content.generation < name.generation
             {
-                object.content = name;
+                self.generations.set_content(object, name);
                 self.count_envelope(
                     name.object,
                     None,

@@ -256,6 +256,10 @@ proptest! {
             let contents = Vec::from_iter(state.contents());
             assert!(contents.is_sorted_by(|a, b| a.object < b.object));
             assert_eq!(contents.len(), state.content_count());
+            for generation in state.smks().map(|smk| smk.generation) {
+                let under = contents.iter().filter(|content| content.generation == generation);
+                assert_eq!(under.count(), state.content_count_of(generation));
+            }
             let ids = contents.iter().map(|content| content.object);
             let present = ids.filter(|id| state.deleted.kept(*id).is_some() || state.content_in(CA, *id).is_some());
             let mut present = Vec::from_iter(present.map(|id| origins[&id]));
