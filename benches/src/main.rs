@@ -68,7 +68,7 @@ struct Options {
     /// Path of SoftHSM's library
     #[arg(long, default_value = "/usr/lib/softhsm/libsofthsm2.so")]
     softhsm: PathBuf,
-    /// Number of keys in the benchmarks openbao, embedded and large, and of values at the start of values
+    /// Number of keys in the benchmarks openbao, embedded, large and search, and of values at the start of values
     #[arg(long)]
     keys: Option<usize>,
     /// Number of overwrites of a value of 1 KiB in the benchmark overwrites [default: 1000000]
@@ -124,6 +124,8 @@ enum Bench {
     Neighbours,
     /// Status, dashboard and login with 10,000 keys, 100 partitions and 1,000 processes, compared with a tenth
     Scale,
+    /// A refresh of the dashboard and a search with 100,000 key pairs, compared with 1,000
+    Search,
     /// Signatures and creates in a locked group on SoftHSM, compared with an ordinary one
     Locked,
     /// The benefit of more members, and the cost of a slow one
@@ -253,6 +255,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
 async fn further_benches(options: &Options) -> Result<(), CommandError> {
     if options.is_selected(Bench::Scale) {
         scale::run(options).await?;
+    }
+    if options.is_selected(Bench::Search) {
+        scale::run_search(options).await?;
     }
     if options.is_selected(Bench::Locked) {
         locked::run(options).await?;

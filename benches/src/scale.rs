@@ -1,6 +1,7 @@
 //! `status`, the dashboard and a login in a group of ten times the usual size, at rest and during a rotation. Both
-//! groups run side by side, and are measured in turn.
+//! groups run side by side, and are measured in turn. The same for the dashboard and a search with a hundred times the keys.
 
+use crate::bulk::create_keys;
 use crate::goals::{Goal, Limit};
 use crate::load::{self, Round};
 use crate::members::{Group, P256, PIN, STEP_LIMIT, write_private};
@@ -17,7 +18,7 @@ use keyraft_core::clock::Clock;
 use keyraft_core::domain::Attributes;
 use keyraft_node::engine::SocketClient;
 use keyraft_node::exit::CommandError;
-use keyraft_node::member_client::objects;
+use keyraft_node::member_client::{Requests, objects};
 use std::cell::Cell;
 use std::path::Path;
 use std::process::Stdio;
@@ -34,6 +35,7 @@ const CREATORS: usize = 25;
 const SIGNING_INTERVAL: Duration = Duration::from_secs(20);
 /// Leaves most of the processor time to the rotation.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(30);
+const SEARCH_SAMPLES: usize = 100;
 const AT_REST: &str = "at rest";
 const MEASURED: [&str; 3] = ["`keyraft status`", "a refresh of the dashboard", "C_Login"];
 
@@ -84,6 +86,70 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
         &rows,
     );
     Ok(())
+}
+
+/// Times what somebody on call does, in a group of 1,000 key pairs and in a large one. Neither has a backup.
+pub async fn run_search(options: &Options) -> Result<(), CommandError> {
+    let sizes = [1_000, options.keys.unwrap_or(if options.quick { 2_000 } else { 100_000 })];
+    let mut groups = Vec::new();
+    for size in sizes {
+        let group = Group::form(options, "embedded", 3).await?;
+        create_keys(&group, size).await?;
+        groups.push(group);
+    }
+    let mut rows = compare_searches(&groups, sizes, "all members in sync").await?;
+    for group in &mut groups {
+        let follower = usize::from(group.primary().await? == 0);
+        group.kill(follower).await?;
+    }
+    rows.extend(compare_searches(&groups, sizes, "one member down").await?);
+    let [small, large] = sizes.map(|size| format!("{size} key pairs"));
+    table::print(&format!("Search: median of {SEARCH_SAMPLES}"), &["what", &small, &large, "ratio"], &rows);
+    Ok(())
+}
+
+/// Records the goals for the present state of both groups, and returns their rows.
+async fn compare_searches(
+    groups: &[Group],
+    sizes: [usize; 2],
+    when: &str,
+) -> Result<Vec<Vec<String>>, CommandError> {
+    let mut sockets = Vec::new();
+    for group in groups {
+        sockets.push(group.connect(group.primary().await?));
+    }
+    let mut samples: [Vec<Sample>; 2] = Default::default();
+    for at in (0..2).cycle().take(2 * SEARCH_SAMPLES) {
+        tokio::time::sleep(SAMPLE_PAUSE).await;
+        // Both texts fill the answer in both groups. Labels are like `k3-17`.
+        let search = async |text: &str| match Requests::new(&sockets[at], STEP_LIMIT)
+            .find_objects(text, None)
+            .await?
+        {
+            found if found.more => Ok(()),
+            found => Err(CommandError::unexpected(format!("'{text}' finds only {} keys", found.rows.len()))),
+        };
+        let refresh = timed(keyraft_node::status::dashboard::refresh(&sockets[at])).await?;
+        samples[at].push([refresh, timed(search("K1")).await?, timed(search("1")).await?]);
+    }
+    let row = |(at, what)| {
+        let [small, large] =
+            samples.each_ref().map(|all| quantile(all.iter().map(|one: &Sample| one[at]).collect(), 0.5));
+        let (what, ratio) = (format!("{what}, {when}"), large.div_duration_f64(small));
+        Goal {
+            what: format!("With {} key pairs: {what}", sizes[1]),
+            measured: table::millis(large),
+            other_side: format!("with {}: {}", sizes[0], table::millis(small)),
+            goal: "at most twice the time",
+            checks: vec![(ratio, Limit::AtMost(2.0))],
+        }
+        .record();
+        vec![what, table::millis(small), table::millis(large), format!("{ratio:.2}")]
+    };
+    Ok((0_usize..)
+        .zip([MEASURED[1], "a search by a name's beginning", "a search by a later word"])
+        .map(row)
+        .collect())
 }
 
 fn quantile(times: Vec<Duration>, share: f64) -> Duration {
