@@ -10,11 +10,12 @@ use crate::{
     Adoption, ApiError, ApprovalAnswer, ApprovalCall, AuditAnswer, AuditDetails, AuditRequest, BackupAnswer,
     BackupRequest, Callers, CertificateReport, Change, ClientRow, CompareAndSet, ComparisonRow,
     ComparisonTotals, CoverageGaps, CoverageRow, Dependencies, DependentApplication, DomainChange,
-    FailedLookup, GroupSettings, GroupStatus, Guarded, HeldAuditHeads, InDoubt, KeyAdoptionAnswer,
-    KeyAdoptionRequest, KeyCopyAnswer, KeyCopyRequest, KeyRestoreRequest, KmipAuthorityRequest, LockAnswer,
-    LockRequest, ManagementRequest, MemberActivity, MemberHealth, Operation, OperatorCall, OwnList,
-    OwnListRequest, PartitionRow, QuotaRow, RequestInfo, Role, ScrubAnswer, ScrubRequest, SecretBytes,
-    Senders, SignedTopology, SlotCall, SlotReply, Standing, StreamId, Topology,
+    FailedLookup, FoundObjects, GroupSettings, GroupStatus, Guarded, HeldAuditHeads, InDoubt,
+    KeyAdoptionAnswer, KeyAdoptionRequest, KeyCopyAnswer, KeyCopyRequest, KeyRestoreRequest,
+    KmipAuthorityRequest, LockAnswer, LockRequest, ManagementRequest, MemberActivity, MemberHealth,
+    ObjectQuery, Operation, OperatorCall, OwnList, OwnListRequest, PartitionRow, QuotaRow, RequestInfo, Role,
+    ScrubAnswer, ScrubRequest, SecretBytes, Senders, SignedTopology, SlotCall, SlotReply, Standing, StreamId,
+    Topology,
 };
 use keyraft_core::domain::Feature::{Base, ClientOrigins, Finality};
 use keyraft_core::domain::{
@@ -293,6 +294,8 @@ pub enum Answer {
     Retired(keyraft_core::domain::Retired),
     /// The answer to [`ManagementRequest::ClientRecords`].
     ClientRecords(std::collections::BTreeMap<Name, ClientRecord>),
+    /// The answer to FindObjects.
+    FoundObjects(Box<FoundObjects>),
 }
 
 #[cfg(test)]

@@ -60,6 +60,10 @@ pub use backups::{
 };
 pub use client::{Answer, ClientRequest};
 pub use declaration::{RequestInfo, Route, Senders};
+pub use diagnostics::coverage::{
+    CoverageCell, CoverageGaps, CoverageRow, CoverageState, CoverageSummary, FoundObject, FoundObjects,
+    ObjectQuery, Protection,
+};
 pub use diagnostics::status::{
     ConflictAnswer, ConflictRequest, GroupStatus, MemberStatus, OtherEpoch, Standing,
 };
@@ -68,9 +72,8 @@ pub use diagnostics::telemetry::{
     MemberHealth, MemberHealthReport, Operation, Percentiles, RemovedMember, TokenHealth,
 };
 pub use diagnostics::{
-    CoverageCell, CoverageGaps, CoverageRow, CoverageState, Damage, DamagedPart, Dependencies, Dependency,
-    DependencyKind, FailedLookup, OwnList, OwnListRequest, ScrubAnswer, ScrubProgress, ScrubReport,
-    ScrubRequest, ScrubStatus,
+    Damage, DamagedPart, Dependencies, Dependency, DependencyKind, FailedLookup, OwnList, OwnListRequest,
+    ScrubAnswer, ScrubProgress, ScrubReport, ScrubRequest, ScrubStatus,
 };
 pub use failure::{ApiError, ApiResult, Caveat, FailureKind, InDoubt, RetryAdvice};
 pub use members::join::{

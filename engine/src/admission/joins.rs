@@ -310,7 +310,7 @@ impl Admission {
             request => self.access.certify(&group.authority, request, member)?,
         };
         let warnings = self.cx.domain_warnings();
-        let dependencies = self.dependencies().await;
+        let dependencies = Some(self.dependencies());
         let delivery = Box::new(Delivery {
             group: group.id,
             epoch: group.epoch,
@@ -452,8 +452,7 @@ impl Admission {
     }
 
     /// What depends on some of the members after an admission.
-    pub(super) async fn dependencies(&self) -> Option<Dependencies> {
-        let (state, index) = (self.cx.state.read(State::clone), self.index.clone());
-        spawn_blocking(move || find_dependencies(&state, &index, true, |_, _| false)).await.ok()
+    pub(super) fn dependencies(&self) -> Dependencies {
+        self.cx.state.read(|state| find_dependencies(state, &self.index.catalog(), true, &Default::default()))
     }
 }

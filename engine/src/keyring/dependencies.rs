@@ -4,17 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cryptoki_sys::{CKF_ENCRYPT, CKM_AES_GCM, CKM_RSA_PKCS_OAEP};
-use keyraft_core::domain::mechanism_table::function;
 use keyraft_core::domain::{
     Ability, FUNCTIONS, FipsMixed, KeyAlgorithm, MemberId, ObjectId, PartialKeys, SupportedMechanism,
     TokenCapabilities, UnsupportedReason, members_by_ability,
 };
-use keyraft_core::limits::{DEPENDENCIES_MAX, DEPENDENCY_EXAMPLES_MAX, INDEX_BATCH};
+use keyraft_core::limits::{DEPENDENCIES_MAX, DEPENDENCY_EXAMPLES_MAX};
 use keyraft_protocol::{ApiError, ApiResult, Dependencies, Dependency, DependencyKind, FailureKind};
-use keyraft_state::{Phase, Refusal, State};
+use keyraft_state::{Refusal, State};
 
 use crate::context::quoted_label;
-use crate::reconciler::ObjectIndex;
+use crate::reconciler::{Catalog, SimilarObjects};
 use crate::virtual_slot::Entry;
 
 // Finds the keys and mechanisms that only some members have, for `join`, `status` and `check`. Pure.
@@ -32,13 +31,13 @@ struct KeyClass {
 
 type Tokens<'a> = BTreeMap<MemberId, &'a TokenCapabilities>;
 
-/// `has_failed` says whether a member could not import an object. Unless a token `may_lack_keys`, a group of equal
-/// tokens needs no pass over the objects.
+/// `failed` has the members that could not import an object. Unless the caller `needs_key_count`, the result is empty if
+/// equal tokens hold all keys.
 pub(crate) fn find_dependencies(
     state: &State,
-    index: &ObjectIndex,
-    may_lack_keys: bool,
-    has_failed: impl Fn(MemberId, ObjectId) -> bool,
+    catalog: &Catalog,
+    needs_key_count: bool,
+    failed: &BTreeMap<ObjectId, Vec<MemberId>>,
 ) -> Dependencies {
     let tokens: Tokens = state.members().map(|(id, row)| (id, &row.info.profile)).collect();
     let are_equal = tokens
@@ -47,19 +46,43 @@ pub(crate) fn find_dependencies(
         .all(|(one, other)| one.is_same_kind(other) && one.supported_in_memory == other.supported_in_memory);
     let importing: Vec<_> =
         tokens.iter().filter(|(_, token)| is_importing(token)).map(|(id, _)| *id).collect();
-    if are_equal && !may_lack_keys && importing.is_empty() {
+    let excluded_from = |set: &SimilarObjects| {
+        Vec::from_iter(tokens.iter().filter(|(id, token)| set.exclude(**id, token)).map(|(id, _)| *id))
+    };
+    let are_complete = failed.is_empty() && catalog.sets().all(|set| excluded_from(&set).is_empty());
+    if are_equal && are_complete && !needs_key_count && importing.is_empty() {
         return Dependencies::default();
     }
-    let (mut keys, has_failed) = (0, &has_failed);
-    let page = |after| Some(index.page(after, INDEX_BATCH));
-    let pages = std::iter::successors(page(None), |before| page(Some(before.last()?.0)));
-    let entries = pages.flatten().filter_map(|(id, entry)| {
-        let row = state.object(id).filter(|row| row.phase == Phase::Active)?;
-        keys += u64::from(row.class.is_resident());
-        Some((id, entry, move |member| row.excluded.contains_key(&member) || has_failed(member, id)))
-    });
-    let rows = find_rows(&tokens, entries);
-    Dependencies { rows, importing, keys, silent: Vec::new() }
+    // Each set is represented by its first objects, which may become examples, and by those that have failed.
+    let (mut samples, mut failed_in) = (Vec::new(), BTreeMap::<_, usize>::new());
+    for (id, members) in failed {
+        let Some((set, _)) = catalog.set_of(*id) else { continue };
+        *failed_in.entry(set.objects.first()).or_default() += 1;
+        let lacking = [excluded_from(&set), members.clone()].concat();
+        samples.extend(set.entry.map(|entry| Sample { id: *id, entry: entry.clone(), lacking, count: 1 }));
+    }
+    for set in catalog.sets() {
+        let mut left = set.objects.count_after(|_| false) - failed_in.get(&set.objects.first()).unwrap_or(&0);
+        let others = set.objects.skip(|_| false).filter(|(_, id)| !failed.contains_key(id));
+        for (number, (_, id)) in (1..=DEPENDENCY_EXAMPLES_MAX).zip(others) {
+            let count = if number < DEPENDENCY_EXAMPLES_MAX { 1 } else { left };
+            left -= count;
+            let entry = catalog.set_of(*id).and_then(|(own, _)| own.entry.cloned());
+            samples.extend(entry.map(|entry| Sample { id: *id, entry, lacking: excluded_from(&set), count }));
+        }
+    }
+    samples.sort_by_key(|sample| sample.id);
+    let keys = samples.iter().filter(|it| it.entry.class.is_resident()).map(|it| it.count as u64).sum();
+    Dependencies { rows: find_rows(&tokens, samples), importing, keys, silent: Vec::new() }
+}
+
+/// An object that stands for `count` similar ones.
+struct Sample {
+    id: ObjectId,
+    entry: Arc<Entry>,
+    /// Members that lack it, even if they support it.
+    lacking: Vec<MemberId>,
+    count: usize,
 }
 
 fn is_importing(token: &TokenCapabilities) -> bool {
@@ -70,13 +93,9 @@ fn only_imports(token: &TokenCapabilities, key: KeyAlgorithm) -> bool {
     token.supports(key, false).is_ok() && !token.generates(key)
 }
 
-/// Each object comes with a test of whether a member lacks it for other reasons than its capabilities.
-fn find_rows(
-    tokens: &Tokens,
-    objects: impl Iterator<Item = (ObjectId, Arc<Entry>, impl Fn(MemberId) -> bool)>,
-) -> Vec<Dependency> {
-    let (mut rows, mut classes, mut holders) = (Vec::<Dependency>::new(), BTreeSet::new(), Vec::new());
-    let mut add = |kind: DependencyKind, members: &[MemberId], name: &dyn Fn() -> String| {
+fn find_rows(tokens: &Tokens, samples: Vec<Sample>) -> Vec<Dependency> {
+    let (mut rows, mut classes) = (Vec::<Dependency>::new(), BTreeSet::new());
+    let mut add = |kind: DependencyKind, members: &[MemberId], count: usize, name: String| {
         let at = rows
             .binary_search_by(|row| (row.kind, &row.members[..]).cmp(&(kind, members)))
             .unwrap_or_else(|at| {
@@ -84,25 +103,27 @@ fn find_rows(
                 at
             });
         let row = &mut rows[at];
-        row.count += 1;
-        if kind != DependencyKind::Keys || row.count <= DEPENDENCY_EXAMPLES_MAX {
-            row.names.push(name());
+        row.count += count;
+        if kind != DependencyKind::Keys || row.names.len() < DEPENDENCY_EXAMPLES_MAX {
+            row.names.push(name);
         }
     };
-    for (id, entry, lacks) in objects {
+    for Sample { id, entry, lacking, count } in samples {
         let Some(algorithm) = entry.algorithm.map(KeyAlgorithm::representative) else { continue };
-        let holds = |member: &MemberId| !lacks(*member) && entry.unsupported_by(tokens[member]).is_none();
-        holders.clear();
-        holders.extend(tokens.keys().copied().filter(holds));
+        let holds =
+            |member: &MemberId| !lacking.contains(member) && entry.unsupported_by(tokens[member]).is_none();
+        let holders = Vec::from_iter(tokens.keys().copied().filter(holds));
         let is_resident = entry.class.is_resident();
         if is_resident && holders.len() < tokens.len() {
-            add(DependencyKind::Keys, &holders, &|| format!("{} (object {id})", quoted_label(&entry.label)));
+            add(
+                DependencyKind::Keys,
+                &holders,
+                count,
+                format!("{} (object {id})", quoted_label(&entry.label)),
+            );
         }
-        let usages = entry.class.usages().iter().filter(|usage| entry.flags.is_set(**usage));
-        let functions = usages.fold(0, |functions, usage| functions | function(*usage));
-        let class = KeyClass { algorithm, is_resident, functions, allowed: entry.allowed.clone(), holders };
-        // The next key reuses the list of an equal one.
-        holders = classes.replace(class).map(|equal| equal.holders).unwrap_or_default();
+        let (functions, allowed) = (entry.functions(), entry.allowed.clone());
+        classes.insert(KeyClass { algorithm, is_resident, functions, allowed, holders });
     }
     let only_imported = classes.iter().filter(|class| {
         class.is_resident
@@ -111,7 +132,7 @@ fn find_rows(
             && class.holders.iter().all(|member| only_imports(tokens[member], class.algorithm))
     });
     for key in only_imported.map(|class| class.algorithm).collect::<BTreeSet<_>>() {
-        add(DependencyKind::Creation, &[], &|| key.to_string());
+        add(DependencyKind::Creation, &[], 1, key.to_string());
     }
     for (ability, able) in members_by_ability(tokens.iter().map(|(id, token)| (*id, *token))) {
         let (kind, name) = match ability {
@@ -123,7 +144,7 @@ fn find_rows(
         let users: BTreeSet<_> =
             classes.iter().filter(|class| class.needs(ability)).map(|class| &class.holders).collect();
         if users.is_empty() && !matches!(ability, Ability::Creates(key) if key.is_optional_curve()) {
-            add(DependencyKind::Unused, &able, &|| name.clone());
+            add(DependencyKind::Unused, &able, 1, name.clone());
         }
         // A call needs the key and the mechanism on one member. If all holders have it, the key's row says enough.
         let both = users.into_iter().filter_map(|holders| {
@@ -131,7 +152,7 @@ fn find_rows(
             (1..holders.len()).contains(&both.len()).then_some(both)
         });
         for members in both.collect::<BTreeSet<_>>() {
-            add(kind, &members, &|| name.clone());
+            add(kind, &members, 1, name.clone());
         }
     }
     rows.sort_by_key(|row| (row.kind == DependencyKind::Unused, row.members.len()));
@@ -390,19 +411,37 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn similar_keys_are_counted_once_whether_or_not_they_have_failed() {
+        let (mut catalog, entry) = (Catalog::default(), key("ec:p256", Rfc5649));
+        for id in 1..=9 {
+            let object = crate::reconciler::catalog::tests::object(id, entry.class);
+            catalog.set(ObjectId(id), Some((&object, Default::default())), Some(entry.clone()));
+            for failed in [&[][..], &[1], &[2, 5, 77]] {
+                let failed = failed.iter().map(|id| (ObjectId(*id), vec![MemberId(1)])).collect();
+                assert_eq!(find_dependencies(&State::default(), &catalog, true, &failed).keys, id);
+            }
+        }
+    }
+
+    #[test]
     fn mechanism_counts_only_where_a_key_that_permits_it_is_held() {
         let full = token_with(&[CKM_EC_KEY_PAIR_GEN, CKM_ECDSA, CKM_ECDSA_SHA3_256, CKM_ECDH1_DERIVE]);
         let importing = token_with(&[CKM_ECDSA]);
         assert!(is_importing(&importing) && !is_importing(&full));
         let tokens: Tokens = (1..).map(MemberId).zip([&full, &full, &importing]).collect();
         let rows = |kind, copies, lacking: &[u64]| -> Vec<String> {
-            let object =
-                |id| (ObjectId(id), key(kind, Rfc5649), |member: MemberId| lacking.contains(&member.0));
+            let lacking = Vec::from_iter(lacking.iter().copied().map(MemberId));
+            let object = |id| Sample {
+                id: ObjectId(id),
+                entry: key(kind, Rfc5649),
+                lacking: lacking.clone(),
+                count: 1,
+            };
             let describe = |row: Dependency| {
                 let members: Vec<_> = row.members.iter().map(|member| member.0).collect();
                 format!("{:?} {members:?} {}/{}", row.kind, row.names.len(), row.count)
             };
-            find_rows(&tokens, (0..copies).map(object)).into_iter().map(describe).collect()
+            find_rows(&tokens, (0..copies).map(object).collect()).into_iter().map(describe).collect()
         };
         assert_eq!(rows("ec:p256", 0, &[]), ["Unused [1, 2] 3/3"]);
         assert_eq!(rows("ed25519", 1, &[]), ["Keys [] 1/1", "Unused [1, 2] 3/3"]);

@@ -52,8 +52,6 @@ pub(super) struct Differences {
     pub plan: Plan,
     /// Those whose entry in the index is missing, old or superfluous.
     pub outdated: Vec<ObjectId>,
-    /// True if a member is excluded from one of the objects.
-    pub has_exclusions: bool,
 }
 
 /// Why the index does not have the current version of an object.
@@ -71,7 +69,12 @@ impl Replica {
             let mut compared = scope.objects;
             if scope.all {
                 let (indexed, imported) = (self.index.ids(), self.token.imported_objects());
-                let strays = indexed.into_iter().chain(imported).filter(|id| state.object(*id).is_none());
+                let unreadable = self.index.catalog().unreadable();
+                let strays = indexed
+                    .into_iter()
+                    .chain(imported)
+                    .chain(unreadable)
+                    .filter(|id| state.object(*id).is_none());
                 compared = state.objects().map(|(id, _)| id).chain(strays).chain(compared).collect();
             }
             compared.retain(|id| !scope.uncommitted.contains(id) || state.object(*id).is_some());
@@ -92,14 +95,18 @@ impl Replica {
             };
             let is_deleted_here = |id| self.local_changes.is_deleted(id);
             let plan = plan(state, self.me, imported_version, is_deleted_here, &compared, confirmed);
-            let mut has_exclusions = false;
-            let mut is_current = |id: ObjectId| {
-                let object = state.object(id).inspect(|object| has_exclusions |= !object.excluded.is_empty());
-                object.is_some_and(|object| self.index.version(id) == Some(object.content.version))
-                    && !(locked_in(id).is_some() && awaits_lock(id))
+            let is_current = |id: &ObjectId| {
+                state
+                    .object(*id)
+                    .is_some_and(|object| self.index.version(*id) == Some(object.content.version))
+                    && !(locked_in(*id).is_some() && awaits_lock(*id))
             };
-            let outdated: Vec<ObjectId> = compared.iter().copied().filter(|id| !is_current(*id)).collect();
-            Differences { compared, plan, outdated, has_exclusions }
+            let (current, outdated): (Vec<ObjectId>, _) = compared.iter().copied().partition(is_current);
+            // A finalization, an exclusion or a move changes no entry.
+            for batch in current.chunks(limits::INDEX_BATCH) {
+                self.index.update_catalog(state, batch);
+            }
+            Differences { compared, plan, outdated }
         })
     }
 
@@ -142,6 +149,7 @@ impl Replica {
             }
         }
         self.index.insert(entries);
+        self.state.read(|state| self.index.update_catalog(state, batch));
     }
 
     /// During a long round, an object may have been rewrapped, and its old envelope deleted.

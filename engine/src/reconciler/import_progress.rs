@@ -48,7 +48,6 @@ struct Inner {
     unsupported: BTreeMap<ObjectId, UnsupportedReason>,
     /// Refused keys that the group allows this member to lack. Only a new comparison tries them again.
     allowed_refusals: BTreeMap<ObjectId, ReconcileFailure>,
-    has_seen_exclusions: bool,
     token: TokenHealth,
 }
 
@@ -64,7 +63,6 @@ impl Default for Progress {
                 reconcile_failures: BTreeMap::new(),
                 unsupported: BTreeMap::new(),
                 allowed_refusals: BTreeMap::new(),
-                has_seen_exclusions: false,
                 token: TokenHealth::Healthy,
             }),
         }
@@ -119,16 +117,6 @@ impl Progress {
         };
         reconcile_failures.extend(retried.clone());
         retried
-    }
-
-    pub(super) fn note_exclusions(&self) {
-        self.inner.lock().has_seen_exclusions = true;
-    }
-
-    /// False if the log excludes no member from a key, and this token has the types of all keys.
-    pub fn may_have_partial_keys(&self) -> bool {
-        let inner = self.inner.lock();
-        inner.has_seen_exclusions || !inner.unsupported.is_empty()
     }
 
     /// The number of existing keys whose type the token lacks. They are not among the failures.

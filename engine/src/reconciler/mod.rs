@@ -32,13 +32,17 @@
 //!   10 ms. Any other change of an object ends that wait, and so does a search. The index of values does not wait,
 //!   because it must read each content before a later write lets the store delete it.
 
+pub(crate) mod catalog; // the objects by name, by expiry and by their holders (pure)
 mod compare; // updates the index of objects, and plans the steps
 mod import_progress; // the progress, for `status`, `synchronize` and the primary
 mod object_index; // an index of all objects
 mod plan; // compares the state with the token (pure)
+mod sorted_list; // a compact sorted set (pure)
 mod task; // the loop
 mod token_monitor; // detects a token that fails
+mod word_index; // finds objects by a part of their name (pure)
 
+pub use catalog::{Catalog, SimilarObjects, StoredCertificate};
 pub use compare::Replica;
 pub(crate) use compare::open_stored;
 pub use import_progress::{Progress, ReconcileFailure};
@@ -46,3 +50,4 @@ pub use object_index::ObjectIndex;
 pub use plan::held_before_restart;
 pub use task::{Reconciler, Reporter};
 pub use token_monitor::watch_token;
+pub use word_index::is_found_by;

@@ -1,67 +1,86 @@
 //! An index of all objects, so that lists, searches and operations do not have to decrypt envelopes again.
 
+use super::catalog::{Catalog, StoredCertificate};
 use crate::virtual_slot::Entry;
 use crate::virtual_slot::index::{EntryHasher, Index, Page};
-use keyraft_core::domain::{Attributes, EnvelopeContent, ObjectId, TokenCapabilities, Version};
-use parking_lot::RwLock;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{Attributes, EnvelopeContent, ObjectId, Version};
+use keyraft_state::State;
+use parking_lot::{RwLock, RwLockReadGuard};
 use std::sync::Arc;
 
 /// The index of all replicated objects in any phase, for concurrent readers.
 #[derive(Default)]
-pub struct ObjectIndex(RwLock<Index>);
+pub struct ObjectIndex {
+    entries: RwLock<Index>,
+    /// It has its own lock, so that diagnostics never delay the use of a key.
+    catalog: RwLock<Catalog>,
+}
 
 impl ObjectIndex {
     /// Adds an object, or replaces an older version.
     pub fn enter(&self, object: ObjectId, version: Version, content: &EnvelopeContent) {
         let entry = self.hasher().entry_of_content(version, content);
-        self.0.write().insert(object, entry);
+        self.entries.write().insert(object, entry);
     }
 
     /// See [`Index::hasher`].
     pub fn hasher(&self) -> EntryHasher {
-        self.0.read().hasher()
+        self.entries.read().hasher()
     }
 
     /// See [`Index::insert`].
     pub fn insert(&self, entries: Vec<(ObjectId, Entry)>) {
-        let mut index = self.0.write();
+        let mut index = self.entries.write();
         entries.into_iter().for_each(|(object, entry)| index.insert(object, entry));
     }
 
     pub fn remove(&self, object: ObjectId) {
-        self.0.write().remove(object);
+        self.entries.write().remove(object);
     }
 
     /// See [`Index::size`].
     pub fn size(&self) -> (usize, usize) {
-        self.0.read().size()
+        self.entries.read().size()
     }
 
     /// See [`Index::lock_counts`].
     pub fn lock_counts(&self) -> [u64; 3] {
-        self.0.read().lock_counts()
+        self.entries.read().lock_counts()
     }
 
-    /// See [`Index::is_supported_by`].
-    pub fn is_supported_by(&self, token: &TokenCapabilities) -> bool {
-        self.0.read().is_supported_by(token)
+    /// Brings objects up to date in the catalog, after their entries or their rows in the state have changed.
+    pub fn update_catalog(&self, state: &State, objects: &[ObjectId]) {
+        let entries = Vec::from_iter(objects.iter().map(|object| (*object, self.entry(*object))));
+        let mut catalog = self.catalog.write();
+        entries.into_iter().for_each(|(object, entry)| catalog.update(state, object, entry));
+    }
+
+    /// The reconciler waits while this is held.
+    pub fn catalog(&self) -> RwLockReadGuard<'_, Catalog> {
+        self.catalog.read()
+    }
+
+    /// See [`Catalog::certificates`].
+    pub fn certificates(&self, before: UnixMillis, count: usize) -> Vec<StoredCertificate> {
+        self.catalog().certificates(before, count)
     }
 
     pub fn entry(&self, object: ObjectId) -> Option<Arc<Entry>> {
-        self.0.read().entry(object).cloned()
+        self.entries.read().entry(object).cloned()
     }
 
     pub fn version(&self, object: ObjectId) -> Option<Version> {
-        self.0.read().entry(object).map(|entry| entry.version)
+        self.entries.read().entry(object).map(|entry| entry.version)
     }
 
     pub fn ids(&self) -> Vec<ObjectId> {
-        self.0.read().ids().collect()
+        self.entries.read().ids().collect()
     }
 
     /// See [`Index::page`].
     pub fn page(&self, after: Option<ObjectId>, count: usize) -> Vec<(ObjectId, Arc<Entry>)> {
-        self.0.read().page(after, count)
+        self.entries.read().page(after, count)
     }
 
     /// All objects that [`Index::find_with_terms`] finds.
@@ -71,7 +90,7 @@ impl ObjectIndex {
         private: bool,
         accept: impl Fn(ObjectId) -> bool,
     ) -> Vec<ObjectId> {
-        self.0.read().find_with_terms(wanted, private, None, usize::MAX - 1, accept).objects
+        self.entries.read().find_with_terms(wanted, private, None, usize::MAX - 1, accept).objects
     }
 
     /// See [`Index::find`].
@@ -83,6 +102,6 @@ impl ObjectIndex {
         count: usize,
         accept: impl Fn(ObjectId) -> bool,
     ) -> Page {
-        self.0.read().find(template, private, after, count, accept)
+        self.entries.read().find(template, private, after, count, accept)
     }
 }

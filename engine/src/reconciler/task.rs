@@ -148,9 +148,6 @@ impl Reconciler {
         let due = backlog.reconcile_failures.iter().filter(|(_, t)| t.next <= now).map(|(id, _)| *id);
         scope.objects.extend(due);
         let mut differences = self.compare(scope).await;
-        if differences.has_exclusions {
-            self.progress.note_exclusions();
-        }
         let allows_refusals =
             self.replica.state.read(|state| state.options().partial_keys == PartialKeys::Allow);
         backlog

@@ -252,6 +252,9 @@ impl Dispatcher {
             ClientRequest::DependentApplications => Ok(self.operation_log.dependents_of_all_members().await),
             ClientRequest::Callers => Ok(self.operation_log.callers().await),
             ClientRequest::Activity => Ok(self.diagnostics.activity().await),
+            ClientRequest::FindObjects(query) => {
+                Ok(Answer::FoundObjects(self.diagnostics.find_objects(query).boxed().await?.into()))
+            }
             ClientRequest::CoverageGaps => Box::pin(self.diagnostics.coverage_gaps()).await,
             ClientRequest::SetPriority { member, priority } => {
                 propose(Command::SetPriority { member, priority }).await

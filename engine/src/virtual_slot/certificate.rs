@@ -2,6 +2,7 @@
 //! their value must be one X.509 certificate, and nothing else.
 
 use cryptoki_sys::{CKC_X_509, CKR_ATTRIBUTE_VALUE_INVALID};
+use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, ObjectClass,
 };
@@ -12,7 +13,7 @@ use keyraft_custody::key_value::{number, required_bytes};
 use keyraft_protocol::{ApiError, ApiResult};
 use keyraft_state::{Phase, State};
 use x509_parser::asn1_rs::{Integer, ToDer};
-use x509_parser::certificate::X509CertificateParser;
+use x509_parser::certificate::{X509Certificate, X509CertificateParser};
 use x509_parser::nom::Parser;
 
 /// What programs search for in a certificate. All but the common name is DER.
@@ -33,8 +34,7 @@ pub struct Fields {
 impl Fields {
     /// None if the value is no certificate.
     pub fn of(value: &[u8]) -> Option<Self> {
-        let (_, certificate) =
-            X509CertificateParser::new().with_deep_parse_extensions(false).parse(value).ok()?;
+        let certificate = parse(value)?;
         let subject = certificate.subject();
         let name = subject.iter_common_name().last().or_else(|| subject.iter_attributes().last());
         Some(Self {
@@ -51,6 +51,29 @@ impl Fields {
         [(A::SUBJECT, &self.subject), (A::ISSUER, &self.issuer), (A::SERIAL_NUMBER, &self.serial_number)]
             .map(|(attribute, value)| (attribute, V::Bytes(value.clone())))
     }
+}
+
+/// Whose a certificate is, and when it ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Validity {
+    /// The beginning of its subject, such as `CN=web, O=Example`.
+    pub subject: String,
+    pub not_after: UnixMillis,
+}
+
+impl Validity {
+    /// None if the object is no X.509 certificate.
+    pub fn of(record: &AttributeRecord) -> Option<Self> {
+        let certificate =
+            (record.class == ObjectClass::Certificate).then(|| parse(record.bytes(A::VALUE)))??;
+        let seconds = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
+        let subject = crate::context::truncated(&certificate.subject().to_string());
+        Some(Self { subject, not_after: UnixMillis(seconds.saturating_mul(1000)) })
+    }
+}
+
+fn parse(value: &[u8]) -> Option<X509Certificate<'_>> {
+    Some(X509CertificateParser::new().with_deep_parse_extensions(false).parse(value).ok()?.1)
 }
 
 /// Adds the names that a new certificate's template left empty. Without them, NSS does not list it, and Java builds no

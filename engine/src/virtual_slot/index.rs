@@ -8,14 +8,17 @@ use std::hash::BuildHasher;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use keyraft_core::domain::mechanism_table::function;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyAlgorithm,
-    KeyLock, ObjectClass, ObjectId, TokenCapabilities, UnsupportedReason, Version, WrapAlgorithm,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyLock,
+    ObjectClass, ObjectId, RingVersion, TokenCapabilities, UnsupportedReason, Version, WrapAlgorithm,
 };
 use keyraft_kmip::{IndexEntry, Term};
 use keyraft_policy::key_values::remove_secret_value;
+use keyraft_policy::names::{value_name, version_of};
 use keyraft_policy::object_flags::{FLAGS, Flags, ObjectFlags};
 
+use super::certificate::Validity;
 use super::key_lock;
 use super::redact::{has_public_value, visible};
 
@@ -40,9 +43,25 @@ pub struct Entry {
     pub is_wrapped: bool,
     /// See [`key_lock::of`]. The rotation that locks a key changes this within a version.
     pub lock: Option<KeyLock>,
+    /// True for a data object that is a value.
+    pub is_value: bool,
+    is_ring_version: bool,
+    /// None unless it is an X.509 certificate.
+    pub validity: Option<Box<Validity>>,
 }
 
 impl Entry {
+    /// The version of a key ring that it is.
+    pub fn ring_version(&self) -> Option<RingVersion> {
+        self.is_ring_version.then(|| RingVersion::of_label(self.algorithm, &self.label))?
+    }
+
+    /// The functions (CKF_) that its usages permit.
+    pub fn functions(&self) -> u64 {
+        let usages = self.class.usages().iter().filter(|usage| self.flags.is_set(**usage));
+        usages.fold(0, |functions, usage| functions | function(*usage))
+    }
+
     /// What KMIP's Locate compares before it reads the object.
     pub fn kmip_outline(&self) -> AttributeRecord {
         self.kmip.as_deref().unwrap_or(&IndexEntry::default()).outline(&self.traits, &self.label)
@@ -83,7 +102,6 @@ pub struct Index {
     /// The length of all attribute values.
     bytes: usize,
     lock_counts: [u64; 3],
-    form_counts: BTreeMap<KeyForm, i64>,
 }
 
 impl Index {
@@ -226,6 +244,9 @@ impl EntryHasher {
             bytes: u32::try_from(record.value_bytes()).unwrap_or(u32::MAX),
             is_wrapped: false,
             lock: None,
+            is_value: value_name(record).is_some(),
+            is_ring_version: version_of(record).is_some(),
+            validity: Validity::of(record).map(Box::new),
         }
     }
 
@@ -262,41 +283,21 @@ fn is_flag(attribute: A, value: &V) -> bool {
     matches!(value, V::Bool(_)) && FLAGS.contains(&attribute)
 }
 
-// Counts keys by their form and their lock, so that `status` need not read every entry.
-
-/// What decides whether a token can hold a secret or private key.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct KeyForm {
-    algorithm: KeyAlgorithm,
-    is_wrapped: bool,
-}
-
-impl KeyForm {
-    fn unsupported_by(&self, token: &TokenCapabilities) -> Option<UnsupportedReason> {
-        if token.has_not_announced(self.algorithm) {
-            return (self.is_wrapped && token.is_embedded()).then_some(UnsupportedReason::InMemoryOnly);
-        }
-        token.supports(self.algorithm, !self.is_wrapped).err()
-    }
-}
-
 impl Entry {
     /// Why a token cannot hold this key in the form in which it is stored, as far as its capabilities show that.
     pub fn unsupported_by(&self, token: &TokenCapabilities) -> Option<UnsupportedReason> {
-        self.key_form()?.unsupported_by(token)
-    }
-
-    fn key_form(&self) -> Option<KeyForm> {
         let algorithm = self.algorithm.filter(|_| self.class.is_resident())?;
-        Some(KeyForm { algorithm, is_wrapped: self.is_wrapped })
+        if token.has_not_announced(algorithm) {
+            return (self.is_wrapped && token.is_embedded()).then_some(UnsupportedReason::InMemoryOnly);
+        }
+        token.supports(algorithm, !self.is_wrapped).err()
     }
 }
 
+// Counts keys by their lock, so that `status` need not read every entry.
+
 impl Index {
     fn count_key(&mut self, entry: &Entry, change: i64) {
-        if let Some(form) = entry.key_form() {
-            *self.form_counts.entry(form).or_default() += change;
-        }
         let [locked, was_unlocked, unlocked] = &mut self.lock_counts;
         let count = match entry.lock {
             Some(KeyLock::Locked) => locked,
@@ -310,11 +311,6 @@ impl Index {
     /// The numbers of keys that are locked, that were unlocked, and that are unlocked.
     pub fn lock_counts(&self) -> [u64; 3] {
         self.lock_counts
-    }
-
-    /// True if no entry is [unsupported](Entry::unsupported_by) by this token. It reads none of them.
-    pub fn is_supported_by(&self, token: &TokenCapabilities) -> bool {
-        self.form_counts.iter().all(|(form, count)| *count == 0 || form.unsupported_by(token).is_none())
     }
 
     /// The number of objects, and the length of all their attribute values.

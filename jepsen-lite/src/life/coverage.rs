@@ -160,6 +160,7 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
         | R::StatusAtReadIndex
         | R::Coverage { .. }
         | R::CoverageGaps
+        | R::FindObjects(_)
         | R::Check
         | R::Clients
         | R::HealthReports

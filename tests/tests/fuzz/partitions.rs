@@ -150,6 +150,8 @@ pub fn requests() -> Vec<ClientRequest> {
         }
         .into(),
     ));
+    let named = keyraft_protocol::ObjectQuery::Named { text: "db".into(), partition: Some(name()) };
+    requests.extend([keyraft_protocol::ObjectQuery::Gaps, named].map(ClientRequest::FindObjects));
     let add = ClientRequest::AddClient { name: name(), signing_request: vec![0x30; 9], host_config: None };
     requests.push(ClientRequest::Issued(issuer(), Some(change), add.into()));
     requests
@@ -218,6 +220,11 @@ pub fn answers() -> Vec<Answer> {
     record.origin.issuers.insert(TLS, issuer());
     let mut answers = vec![Answer::Partitions(vec![row]), Answer::ClientDetails([(name(), details)].into())];
     answers.push(Answer::ClientRecords([(name(), record)].into()));
+    let class = keyraft_core::domain::ObjectClass::SecretKey;
+    let key =
+        keyraft_protocol::CoverageRow { object: OBJECT, class, label: "db".into(), members: Vec::new() };
+    let found = keyraft_protocol::FoundObjects { rows: vec![key.into()], ..Default::default() };
+    answers.push(Answer::FoundObjects(found.into()));
     answers.extend(of_slot.map(|answer| Answer::Slot(Box::new(SlotReply::new(LogIndex(9), answer)))));
     answers.extend(backup_answers().map(Answer::Backup));
     answers.push(Answer::Backup(BackupAnswer::Found(vec![Some((OBJECT, CA)), None])));

@@ -40,6 +40,8 @@ pub enum Feature {
     KmipSearches,
     /// The group records where its clients come from, takes more of them, and lists their records in pages.
     ClientOrigins,
+    /// Members find objects by a part of their name.
+    ObjectSearches,
 }
 
 impl Feature {
@@ -53,6 +55,7 @@ impl Feature {
             Self::KeyUses => 9,
             Self::SuspendedOperators | Self::ProtectedRestrictions | Self::KmipSearches => 9,
             Self::ClientOrigins => 9,
+            Self::ObjectSearches => 9,
         })
     }
 }

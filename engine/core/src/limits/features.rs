@@ -87,8 +87,8 @@ pub const ACTIVE_CLIENTS_MAX: usize = 64;
 pub const CLIENT_ERRORS_MAX: usize = 3;
 /// The age of the operations that show where a member's load is executed.
 pub const LOAD_WINDOW: Duration = Duration::from_secs(3);
-/// Objects in one answer about those that are not on every member.
-pub const COVERAGE_GAPS_MAX: usize = 50;
+/// Objects in one answer to a search by name, or about those that are not on every member.
+pub const FOUND_OBJECTS_MAX: usize = 50;
 /// Rows in the list of what depends on some of the members.
 pub const DEPENDENCIES_MAX: usize = 32;
 /// Keys or mechanisms that the text of such a row names.

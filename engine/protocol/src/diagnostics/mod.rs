@@ -4,6 +4,7 @@
 //! state and from what the others tell it in time: without a quorum, and while its history conflicts with the
 //! group's. An answer therefore names the members that were silent, instead of failing.
 
+pub(crate) mod coverage; // which members have which objects
 pub(crate) mod status; // the status of a group, and whether a member shares its state
 pub(crate) mod telemetry; // the health and the recent activity of members
 
@@ -12,7 +13,7 @@ use std::fmt;
 
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::Feature::Base;
-use keyraft_core::domain::{ApplicationName, ClientDetails, MemberId, ObjectClass, ObjectId, PartitionId};
+use keyraft_core::domain::{ApplicationName, ClientDetails, MemberId, ObjectId, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use crate::declaration::{diagnostic, read, requests};
@@ -61,6 +62,10 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
     CoverageGaps = 37 => diagnostic(Base),
         fn coverage_gaps -> CoverageGaps { Answer::CoverageGaps(gaps) => gaps };
 
+    /// Finds objects by name, or those that a member lacks.
+    FindObjects(query: ObjectQuery) = 60 => query.info(),
+        fn find_objects -> FoundObjects { Answer::FoundObjects(found) => *found };
+
     /// Asks what depends on some of the members.
     Dependencies = 54 => diagnostic(Base),
         fn dependencies -> Dependencies { Answer::Dependencies(all) => all };
@@ -96,55 +101,7 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
 }}}
 pub(crate) use client_requests;
 
-// Which members have which objects, and the keys and mechanisms that only some members have.
-
-/// An object in `coverage`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CoverageRow {
-    pub object: ObjectId,
-    pub class: ObjectClass,
-    pub label: String,
-    /// One cell per member.
-    pub members: Vec<CoverageCell>,
-}
-
-/// The state of an object on a member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CoverageCell {
-    pub member: MemberId,
-    /// The state of the object on it.
-    pub state: CoverageState,
-}
-
-/// The state of an object on a member. The order of the variants is the wire format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CoverageState {
-    /// It is in the token, or only exists as a record.
-    Present,
-    /// It has not been imported yet.
-    Pending,
-    /// The member does not support it.
-    Excluded { why: String },
-    /// The import failed.
-    Failed {
-        why: String,
-        /// The number of attempts.
-        tries: u32,
-    },
-    /// The member did not answer.
-    Unknown,
-}
-
-/// The objects that are not on every member.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CoverageGaps {
-    /// The first of them, each with only the members that lack it.
-    pub rows: Vec<CoverageRow>,
-    /// The number of all of them.
-    pub total: u64,
-    /// Members that did not answer. Only the objects that they do not support are counted.
-    pub silent: Vec<MemberId>,
-}
+// The keys and mechanisms that only some members have.
 
 /// What depends on some of the members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,108 +1,159 @@
-//! Which members have which objects: all of them for `coverage`, the gaps for the dashboard, and what follows from the
-//! gaps for `status`. The first two get each cell from [`cells`].
+//! Which members have which objects: all of them for `coverage`, the gaps and the results of a search, and what follows
+//! from the gaps for `status`. Every cell comes from [`cells`], for which each member is asked the same questions,
+//! including the one that answers. So all views agree, at every member.
 
 use super::Diagnostics;
+use super::found_objects::{describe, describe_ring};
 use crate::backup::own_objects_of;
 use crate::blocking::spawn_blocking;
-use crate::context::{calls, internal, quoted_label, truncated};
+use crate::context::{calls, internal, quoted_label, rejection_failure};
 use crate::keyring::find_dependencies;
-use crate::reconciler::ObjectIndex;
+use crate::reconciler::{Catalog, ObjectIndex, SimilarObjects, is_found_by};
 use crate::virtual_slot::Entry;
 use futures::future::join_all;
-use keyraft_core::domain::{MemberId, ObjectId, PartialKeys};
-use keyraft_core::limits;
+use keyraft_core::domain::{IsolatedService, LogIndex, MemberId, ObjectId, PartialKeys};
+use keyraft_core::limits::{self, FOUND_OBJECTS_MAX, HEALTH_REPORT_TIMEOUT};
 use keyraft_protocol::{
-    Answer, ApiResult, CoverageCell, CoverageGaps, CoverageRow, CoverageState, Dependencies, Dependency,
-    DependencyKind, LeftOutObject,
+    Answer, ApiError, ApiResult, CoverageCell, CoverageGaps, CoverageRow, CoverageState, CoverageSummary,
+    Dependencies, Dependency, DependencyKind, FailureKind, FoundObject, FoundObjects, LeftOutObject,
+    ObjectQuery, TokenHealth,
 };
 use keyraft_state::{Object, Phase, State, SyncState};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The objects that a member could not import or delete, with the reason and the number of attempts.
 type Failures = BTreeMap<ObjectId, (String, u32)>;
 
-/// What is known about the objects in a member's token.
-struct MemberProgress {
-    member: MemberId,
-    is_in_sync: bool,
-    /// Its failures, and the log index that its reconciler has reached. None if it did not answer.
-    answer: Option<(Failures, u64)>,
+/// What a member says about the objects in its token.
+struct TokenProgress {
+    failures: Failures,
+    /// The log index that its reconciler has reached.
+    reached: LogIndex,
 }
 
-impl MemberProgress {
-    /// True if it has failed to import an object, or is catching up. Nothing is said about a silent member.
-    fn may_lack_objects(&self) -> bool {
-        self.answer.as_ref().is_some_and(|(failures, _)| !failures.is_empty() || !self.is_in_sync)
+impl TokenProgress {
+    /// It has the finalized objects up to this index. None is finalized without the members in sync, whose reconcilers
+    /// learn of that a moment later. One that has just started has not looked at its token yet.
+    fn has_finalized(&self, state: &State, member: MemberId) -> LogIndex {
+        let is_in_sync = state.member(member).is_some_and(|row| row.sync_state == SyncState::InSync);
+        if is_in_sync && self.reached > LogIndex(0) { LogIndex(u64::MAX) } else { self.reached }
     }
 }
+
+/// None for a member that did not answer, or whose token does not.
+type Members = BTreeMap<MemberId, Option<TokenProgress>>;
 
 impl Diagnostics {
     pub async fn coverage(&self, after: Option<ObjectId>) -> ApiResult<Answer> {
         self.quorum.wait_read_index_with_retry().await?;
-        let progress = Box::pin(self.progress_of_all(limits::ATTEMPT)).await;
+        let (members, own_keys, _) = Box::pin(self.ask_about_objects()).await;
         let entries = self.index.page(after, limits::ROWS_MAX + 1);
         let mut more = entries.len() > limits::ROWS_MAX;
         let mut rows: Vec<CoverageRow> = self.cx.state.read(|state| {
             let row = |(id, entry): (ObjectId, Arc<Entry>)| {
                 let object = state.object(id).filter(|object| !matches!(object.phase, Phase::Deleting(_)))?;
-                let members = cells(state, (id, object), Some(&entry), &progress).collect();
+                let members = cells(state, object, Some(&entry), &members);
                 Some(CoverageRow { object: id, class: entry.class, label: entry.label.to_string(), members })
             };
             entries.into_iter().take(limits::ROWS_MAX).filter_map(row).collect()
         });
         if !more {
-            let members = Vec::from_iter(progress.iter().map(|row| row.member));
-            rows.extend(Box::pin(self.own_keys()).await.coverage(&members, after));
+            rows.extend(own_keys.coverage(&members).into_iter().filter(|row| Some(row.object) > after));
             more = rows.len() > limits::ROWS_MAX;
             rows.truncate(limits::ROWS_MAX);
         }
         Ok(Answer::Coverage { rows, more })
     }
 
-    /// The objects that some member lacks, according to this member's state. It needs no quorum.
+    /// The gaps in the form of release 0.3.0.
     pub async fn coverage_gaps(&self) -> ApiResult<Answer> {
-        let state = self.cx.state.read(State::clone);
-        let members = self.progress_of_all(limits::HEALTH_REPORT_TIMEOUT).await;
-        let silent = members.iter().filter(|row| row.answer.is_none()).map(|row| row.member).collect();
-        let may_have_gaps = self.progress.may_have_partial_keys()
-            || members.iter().any(MemberProgress::may_lack_objects)
-            || state.members().any(|(_, row)| !self.index.is_supported_by(&row.info.profile));
-        if !may_have_gaps {
-            return Ok(Answer::CoverageGaps(CoverageGaps { silent, ..CoverageGaps::default() }));
+        let FoundObjects { rows, summary, .. } = self.find_objects(ObjectQuery::Gaps).await?;
+        let row = |FoundObject { object, class, name, mut members, .. }| {
+            members.retain(|cell| cell.state.is_missing());
+            CoverageRow { object, class, label: name, members }
+        };
+        let rows = rows.into_iter().map(row).collect();
+        Ok(Answer::CoverageGaps(CoverageGaps { rows, total: summary.missing, silent: summary.silent }))
+    }
+
+    /// Without a quorum, it answers from this member's own state, and says so.
+    pub async fn find_objects(&self, query: ObjectQuery) -> ApiResult<FoundObjects> {
+        let is_confirmed = self.cx.has_primary_contact() && self.quorum.catch_up(HEALTH_REPORT_TIMEOUT).await;
+        let (members, own_keys, is_indexed) = Box::pin(self.ask_about_objects()).await;
+        let (catalog, state) = (self.index.catalog(), self.cx.state.read(State::clone));
+        let mut own_keys = own_keys.coverage(&members);
+        let (gaps, missing) = find_gaps(&state, &catalog, &members);
+        let unread = if is_indexed { 0 } else { state.active_count().saturating_sub(catalog.count()) };
+        let mut summary = summarize(&members, (catalog.count(), missing), &own_keys);
+        summary.unknown += unread as u64;
+        summary.outdated = (!is_confirmed || !is_indexed).then_some(self.cx.me);
+        // An isolated member of a group with fencing says nothing about keys.
+        if !is_confirmed && state.options().isolated_service == IsolatedService::Fence {
+            let text = format!(
+                "{} has no quorum, and names no objects because isolated_service is fence: ask another member",
+                self.cx.named(self.cx.me)
+            );
+            return match query {
+                ObjectQuery::Gaps => {
+                    Ok(FoundObjects { rows: Vec::new(), more: summary.missing > 0, summary })
+                }
+                ObjectQuery::Named { .. } => Err(ApiError::new(FailureKind::Refused, text)),
+            };
         }
-        // A pass over a million objects would delay the other tasks of this thread.
-        let index = self.index.clone();
-        let search = spawn_blocking(move || find_gaps(&state, &index, &members));
-        let mut gaps = CoverageGaps { silent, ..search.await.map_err(internal)? };
-        for row in &mut gaps.rows {
-            if let Some(entry) = self.index.entry(row.object) {
-                row.label = truncated(&entry.label);
+        let row = |id| {
+            let (object, entry) = (state.object(id)?, catalog.set_of(id)?.0.entry.map(Arc::as_ref));
+            Some(describe(&state, (id, object.class), entry, cells(&state, object, entry, &members)))
+        };
+        let mut rows: Vec<FoundObject> = match query {
+            ObjectQuery::Gaps => {
+                own_keys.retain(is_missing);
+                gaps.into_iter().filter_map(row).collect()
             }
-        }
-        Ok(Answer::CoverageGaps(gaps))
+            ObjectQuery::Named { text, partition } => {
+                let partition = partition.map(|name| state.partitions().named(&name).map(|(id, _)| id));
+                let partition =
+                    partition.transpose().map_err(|unknown| rejection_failure(&unknown.into()))?;
+                own_keys.retain(|key| partition.is_none() && is_found_by(&key.label, &text));
+                let row_or_ring = |id| match catalog.ring_of(id) {
+                    Some((name, all)) => {
+                        describe_ring(name.to_string(), all.into_iter().filter_map(row).collect())
+                    }
+                    None => row(id),
+                };
+                catalog
+                    .find(&text, partition, FOUND_OBJECTS_MAX + 1)
+                    .into_iter()
+                    .filter_map(row_or_ring)
+                    .collect()
+            }
+        };
+        rows.extend(own_keys.into_iter().map(|key| {
+            let key = FoundObject::from(key);
+            FoundObject { kind: format!("member-only {}", key.kind), ..key }
+        }));
+        let more = rows.len() > FOUND_OBJECTS_MAX;
+        rows.truncate(FOUND_OBJECTS_MAX);
+        Ok(FoundObjects { rows, more, summary })
     }
 
     /// The keys and mechanisms that depend on some of the members.
     pub async fn dependencies(&self) -> ApiResult<Answer> {
-        let ask = |member| async move {
-            (member, self.reconcile_failures_of(member, limits::HEALTH_REPORT_TIMEOUT).await)
-        };
+        let ask = |member| async move { (member, self.reconcile_failures_of(member).await) };
         let failures = join_all(self.cx.members().into_iter().map(ask));
-        let (failures, own_keys) = tokio::join!(biased; failures, Box::pin(self.own_keys()));
-        let failures = BTreeMap::from_iter(failures);
+        let (failures, own_keys, _) =
+            tokio::join!(biased; failures, Box::pin(self.own_keys()), self.wait_for_index());
         let state = self.cx.state.read(State::clone);
         let (index, is_complete) = self.index_of(&state).await?;
         // Otherwise a member's health report counts the keys that it lacks.
         let is_allowed = state.options().partial_keys == PartialKeys::Allow;
         let silent = failures.iter().filter(|(_, all)| is_allowed && all.is_none()).map(|(id, _)| *id);
         let silent = silent.chain((!is_complete).then_some(self.cx.me)).collect();
-        let may_lack =
-            self.progress.may_have_partial_keys() || failures.values().flatten().any(|all| !all.is_empty());
-        let has_failed = move |member, object| matches!(failures.get(&member), Some(Some(all)) if all.contains_key(&object));
-        let search = spawn_blocking(move || find_dependencies(&state, &index, may_lack, has_failed));
-        let found = search.await.map_err(internal)?;
+        let mut failed = BTreeMap::<_, Vec<_>>::new();
+        for (member, all) in failures {
+            all.into_iter().flatten().for_each(|(object, _)| failed.entry(object).or_default().push(member));
+        }
+        let found = find_dependencies(&state, &index.catalog(), false, &failed);
         let rows = own_keys.dependencies().chain(found.rows).collect();
         Ok(Answer::Dependencies(Dependencies { rows, silent, ..found }))
     }
@@ -113,45 +164,49 @@ impl Diagnostics {
         if !state.awaits_upgrade() {
             return Ok((self.index.clone(), true));
         }
-        let (names, keyring) =
-            (Vec::from_iter(state.objects().map(|(_, row)| row.content)), self.keyring.clone());
+        let (state, keyring) = (state.clone(), self.keyring.clone());
         let read = move || {
             let (index, mut is_complete) = (ObjectIndex::default(), true);
-            for name in names {
+            for name in state.objects().map(|(_, row)| row.content) {
                 match keyring.content(name) {
                     Ok(content) => index.enter(name.object, name.version, &content),
                     Err(_) => is_complete = false,
                 }
+                index.update_catalog(&state, &[name.object]);
             }
             (Arc::new(index), is_complete)
         };
         spawn_blocking(read).await.map_err(internal)
     }
 
-    async fn progress_of_all(&self, limit: Duration) -> Vec<MemberProgress> {
-        let members: Vec<(MemberId, bool)> = self.cx.state.read(|state| {
-            state.members().map(|(id, row)| (id, row.sync_state == SyncState::InSync)).collect()
-        });
-        let progress_of = |(member, is_in_sync)| async move {
-            let reached = async {
-                // Another member that is in sync has reached all finalized objects.
-                if is_in_sync && member != self.cx.me {
-                    return Some(u64::MAX);
-                }
-                Some(self.cx.ask(member, calls::health_report(), || self.health_report()).await?.reached.0)
-            };
-            let (failures, reached) =
-                tokio::join!(biased; self.reconcile_failures_of(member, limit), reached);
-            MemberProgress { member, is_in_sync, answer: failures.zip(reached) }
-        };
-        join_all(members.into_iter().map(progress_of)).await
+    /// False if the index still lacks applied changes after a short time, as it does after a start.
+    async fn wait_for_index(&self) -> bool {
+        let (needed, mut scanned) = (self.cx.state.objects_changed(), self.progress.scanned());
+        self.cx.state.hurry_changes();
+        let indexed = tokio::time::timeout(HEALTH_REPORT_TIMEOUT, scanned.wait_for(|at| *at >= needed));
+        !self.cx.awaits_upgrade() && matches!(indexed.await, Ok(Ok(_)))
     }
 
-    async fn reconcile_failures_of(&self, member: MemberId, limit: Duration) -> Option<Failures> {
+    /// All at once, so that a silent member is waited for only once. The last result is that of [`Self::wait_for_index`].
+    async fn ask_about_objects(&self) -> (Members, OwnKeys, bool) {
+        let ask = |member| async move {
+            let health = self.cx.ask(member, calls::health_report(), || self.health_report());
+            let (failures, health) = tokio::join!(biased; self.reconcile_failures_of(member), health);
+            let reached =
+                health.filter(|health| health.token == TokenHealth::Healthy).map(|health| health.reached);
+            (member, failures.zip(reached).map(|(failures, reached)| TokenProgress { failures, reached }))
+        };
+        let members = join_all(self.cx.members().into_iter().map(ask));
+        let (members, own_keys, is_indexed) =
+            tokio::join!(biased; members, self.own_keys(), self.wait_for_index());
+        (members.into_iter().collect(), own_keys, is_indexed)
+    }
+
+    async fn reconcile_failures_of(&self, member: MemberId) -> Option<Failures> {
         if member == self.cx.me {
             return Some(self.own_reconcile_failures());
         }
-        let rows = self.cx.call_member(member, calls::failures(), limit).await.ok()?;
+        let rows = self.cx.call_member(member, calls::failures(), HEALTH_REPORT_TIMEOUT).await.ok()?;
         Some(rows.into_iter().map(|(id, reason, tries)| (id, (reason, tries))).collect())
     }
 
@@ -167,7 +222,7 @@ impl Diagnostics {
     async fn own_keys(&self) -> OwnKeys {
         let ask = |member| async move {
             let mut keys =
-                own_objects_of(&self.cx, &self.local_changes, member, limits::HEALTH_REPORT_TIMEOUT).await?;
+                own_objects_of(&self.cx, &self.local_changes, member, HEALTH_REPORT_TIMEOUT).await?;
             keys.retain(|key| key.class.is_resident());
             (!keys.is_empty()).then_some((member, keys))
         };
@@ -176,48 +231,70 @@ impl Diagnostics {
 }
 
 /// The state of an object at each member.
-fn cells<'a>(
-    state: &'a State,
-    (id, object): (ObjectId, &'a Object),
-    entry: Option<&'a Entry>,
-    members: &'a [MemberProgress],
-) -> impl Iterator<Item = CoverageCell> + 'a {
-    let state_at = move |MemberProgress { member, answer, .. }: &MemberProgress| {
-        if let Some(refusal) = object.excluded.get(member) {
+fn cells(state: &State, object: &Object, entry: Option<&Entry>, members: &Members) -> Vec<CoverageCell> {
+    let state_at = |member: MemberId, progress: &Option<TokenProgress>| {
+        if let Some(refusal) = object.excluded.get(&member) {
             return CoverageState::Excluded { why: refusal.reason.clone() };
         }
-        let row = entry.zip(state.member(*member));
+        let row = entry.zip(state.member(member));
         if let Some(reason) = row.and_then(|(entry, row)| entry.unsupported_by(&row.info.profile)) {
             return CoverageState::Excluded { why: reason.for_existing_key() };
         }
-        let Some((failures, reached)) = answer else { return CoverageState::Unknown };
-        match failures.get(&id) {
+        let Some(progress) = progress else { return CoverageState::Unknown };
+        let reached = match object.phase {
+            Phase::Active => progress.has_finalized(state, member),
+            _ => progress.reached,
+        };
+        match progress.failures.get(&object.content.object) {
             Some((why, tries)) => CoverageState::Failed { why: why.clone(), tries: *tries },
-            None if *reached >= object.index.0 => CoverageState::Present,
+            None if reached >= object.index => CoverageState::Present,
             None => CoverageState::Pending,
         }
     };
-    members.iter().map(move |row| CoverageCell { member: row.member, state: state_at(row) })
+    members
+        .iter()
+        .map(|(member, progress)| CoverageCell { member: *member, state: state_at(*member, progress) })
+        .collect()
 }
 
-/// The rows have no labels yet.
-fn find_gaps(state: &State, index: &ObjectIndex, members: &[MemberProgress]) -> CoverageGaps {
-    let mut gaps = CoverageGaps::default();
-    for (id, object) in state.objects().filter(|(_, object)| !matches!(object.phase, Phase::Deleting(_))) {
-        let entry = index.entry(id);
-        let mut missing = cells(state, (id, object), entry.as_deref(), members)
-            .filter(|cell| !matches!(cell.state, CoverageState::Present | CoverageState::Unknown))
-            .peekable();
-        if missing.peek().is_none() {
-            continue;
-        }
-        gaps.total += 1;
-        if gaps.rows.len() < limits::COVERAGE_GAPS_MAX {
-            let members = missing.collect();
-            gaps.rows.push(CoverageRow { object: id, class: object.class, label: String::new(), members });
-        }
+fn is_missing(row: &CoverageRow) -> bool {
+    row.members.iter().any(|cell| cell.state.is_missing())
+}
+
+/// The first objects that [`cells`] shows as missing on a member, and the number of all. It reads only these, and those
+/// that have failed.
+fn find_gaps(state: &State, catalog: &Catalog, members: &Members) -> (Vec<ObjectId>, usize) {
+    let answers = || members.iter().filter_map(|(member, progress)| Some((*member, progress.as_ref()?)));
+    let reached = answers().map(|(member, progress)| progress.has_finalized(state, member)).min();
+    // The objects of a set are on all members that answer up to this index, unless they have failed.
+    let complete_up_to = |set: &SimilarObjects| {
+        let is_partial = state.members().any(|(member, row)| set.exclude(member, &row.info.profile));
+        (!is_partial).then_some(reached.unwrap_or(LogIndex(u64::MAX)))
+    };
+    let mut gaps = BTreeSet::from_iter(answers().flat_map(|(_, progress)| progress.failures.keys().copied()));
+    gaps.retain(|id| catalog.set_of(*id).is_some_and(|(set, index)| Some(index) <= complete_up_to(&set)));
+    let mut total = gaps.len();
+    for set in catalog.sets() {
+        let last = complete_up_to(&set);
+        let is_complete = |(index, _): &(LogIndex, ObjectId)| Some(*index) <= last;
+        total += set.objects.count_after(is_complete);
+        gaps.extend(set.objects.skip(is_complete).take(FOUND_OBJECTS_MAX + 1).map(|(_, id)| *id));
     }
-    gaps
+    (gaps.into_iter().take(FOUND_OBJECTS_MAX + 1).collect(), total)
+}
+
+/// `objects` and `missing` are those of the group, without the member-only keys.
+fn summarize(
+    members: &Members,
+    (objects, missing): (usize, usize),
+    own_keys: &[CoverageRow],
+) -> CoverageSummary {
+    let silent = Vec::from_iter(members.iter().filter(|(_, progress)| progress.is_none()).map(|(id, _)| *id));
+    let missing = missing + own_keys.iter().filter(|row| is_missing(row)).count();
+    let others = (objects + own_keys.len() - missing) as u64;
+    let (complete, unknown) = if silent.is_empty() { (others, 0) } else { (0, others) };
+    let member_only = own_keys.len() as u64;
+    CoverageSummary { complete, missing: missing as u64, unknown, member_only, silent, outdated: None }
 }
 
 /// The secret and private keys in the own slot of each member that has any, and has answered.
@@ -238,7 +315,7 @@ impl OwnKeys {
     }
 
     /// In the order of their handles, which follow the ids of the group's objects.
-    fn coverage(&self, members: &[MemberId], after: Option<ObjectId>) -> Vec<CoverageRow> {
+    fn coverage(&self, members: &Members) -> Vec<CoverageRow> {
         let mut rows = Vec::new();
         for (holder, keys) in &self.0 {
             let cell = |member: &MemberId| CoverageCell {
@@ -248,14 +325,56 @@ impl OwnKeys {
                     false => CoverageState::Excluded { why: format!("member-only key of {holder}") },
                 },
             };
-            rows.extend(keys.iter().filter(|key| Some(key.object) > after).map(|key| CoverageRow {
+            rows.extend(keys.iter().map(|key| CoverageRow {
                 object: key.object,
                 class: key.class,
                 label: key.label.clone(),
-                members: members.iter().map(cell).collect(),
+                members: members.keys().map(cell).collect(),
             }));
         }
         rows.sort_by_key(|row| row.object);
         rows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reconciler::catalog::tests::object;
+    use keyraft_core::domain::{ObjectClass, PartitionId};
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn gaps_are_the_objects_whose_cells_show_a_gap(
+            count in 0u64..120,
+            answers in proptest::collection::vec(
+                proptest::option::of((0u64..130, proptest::collection::vec(0u64..130, 0..4))),
+                1..4,
+            ),
+        ) {
+            let (state, mut catalog) = (State::default(), Catalog::default());
+            let class = |id| if id % 3 == 0 { ObjectClass::Data } else { ObjectClass::SecretKey };
+            let objects = Vec::from_iter((1..=count).map(|id| object(id, class(id))));
+            objects.iter().for_each(|row| catalog.set(row.content.object, Some((row, PartitionId::DEFAULT)), None));
+            let progress = |(reached, failed): (u64, Vec<u64>)| TokenProgress {
+                failures: failed.into_iter().map(|id| (ObjectId(id), (String::new(), 1))).collect(),
+                reached: LogIndex(reached),
+            };
+            let members: Members = (1..).map(MemberId).zip(answers.into_iter().map(|it| it.map(progress))).collect();
+            let with = |has: fn(&[CoverageCell]) -> bool| {
+                let selected = objects.iter().filter(|row| has(&cells(&state, row, None, &members)));
+                Vec::from_iter(selected.map(|row| row.content.object))
+            };
+            let missing = with(|cells| cells.iter().any(|cell| cell.state.is_missing()));
+            let complete = with(|cells| cells.iter().all(|cell| cell.state == CoverageState::Present));
+            let (first, total) = find_gaps(&state, &catalog, &members);
+            prop_assert_eq!(&first[..], &missing[..missing.len().min(FOUND_OBJECTS_MAX + 1)]);
+            let summary = summarize(&members, (catalog.count(), total), &[]);
+            prop_assert_eq!(
+                (summary.complete, summary.missing, summary.objects()),
+                (complete.len() as u64, missing.len() as u64, count)
+            );
+        }
     }
 }

@@ -4,6 +4,7 @@
 //! them, and explains why the caller does that.
 
 mod coverage; // which members have which objects
+mod found_objects; // their kinds and their protection
 mod health; // the health of all members, and recent operations
 
 use futures::future::join_all;

@@ -45,8 +45,6 @@ proptest! {
     ) {
         let mut index = Index::default();
         let mut all = BTreeMap::new();
-        let mut without_aes = crate::virtual_slot::mechanisms::tests::token(&[], false);
-        without_aes.supported_key_types.clear();
         for (id, label, flags, is_removed) in steps {
             let id = ObjectId(id);
             if is_removed {
@@ -57,8 +55,6 @@ proptest! {
                 index.enter(id, Version(1), &new_record);
                 all.insert(id, visible(&new_record));
             }
-            let scan = index.entries.values().all(|entry| entry.unsupported_by(&without_aes).is_none());
-            prop_assert_eq!(index.is_supported_by(&without_aes), scan);
         }
         for template in templates.into_iter().map(template_of) {
             let scan: Vec<ObjectId> = all

@@ -3,19 +3,43 @@
 use crate::command::prelude::*;
 use crate::command::report::spinner;
 use keyraft_core::names::quoted;
-use keyraft_engine::local_changes::is_direct;
-use keyraft_protocol::{CoverageRow, CoverageState};
+use keyraft_protocol::{
+    CoverageCell, CoverageRow, CoverageState, CoverageSummary, FoundObject, FoundObjects,
+};
 
-/// Show which members have which objects
+/// Show which members have which objects, or find objects by name
 #[derive(Debug, Args)]
-pub struct Coverage;
+pub struct Coverage {
+    /// Show only the first 50 keys, key rings, certificates and values whose name, or a later word of it, begins with this
+    /// text in any case, with their partition, kind and protection
+    name: Option<String>,
+    /// Search only in this partition
+    #[arg(long, value_name = "NAME")]
+    partition: Option<Name>,
+}
 
 impl Action for Coverage {
     const TASK: Task = Task::Diagnose(2);
-    const EXAMPLES: &[&str] = &["coverage"];
+    const EXAMPLES: &[&str] = &["coverage", "coverage db", "coverage --partition shop"];
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        Ok(show_coverage(&coverage(client, global.json).await?))
+        if self.name.is_none() && self.partition.is_none() {
+            let (rows, gaps) = tokio::join!(coverage(client, global.json), client.coverage_gaps());
+            return Ok(show_coverage(&rows?, &gaps?.summary));
+        }
+        let text = self.name.as_deref().unwrap_or_default();
+        let found = client.find_objects(text, self.partition.as_ref()).await?;
+        // JSON is an array, which has no room for these.
+        if found.more {
+            eprintln!(
+                "warning: these are only the first {} results: give more of the name",
+                found.rows.len()
+            );
+        }
+        if global.json && found.summary.outdated.is_some() {
+            eprintln!("warning: {}", found.summary);
+        }
+        Ok(show_found(&found))
     }
 }
 
@@ -34,16 +58,6 @@ pub(crate) async fn coverage(client: Requests<'_>, json: bool) -> Result<Vec<Cov
             progress.finish_and_clear();
             return Ok(all);
         }
-    }
-}
-
-fn cell_text(state: &CoverageState) -> String {
-    match state {
-        CoverageState::Present => "present".into(),
-        CoverageState::Pending => "pending".into(),
-        CoverageState::Excluded { why } => format!("excluded: {}", printable(why)),
-        CoverageState::Failed { why, tries } => format!("failed {tries} times: {}", printable(why)),
-        CoverageState::Unknown => "no answer".into(),
     }
 }
 
@@ -70,44 +84,56 @@ fn cell(state: &CoverageState) -> Cell {
 /// The largest group whose coverage has a column for each member.
 const COVERAGE_COLUMNS_MAX: usize = 5;
 
-/// A column for each member. For a larger group, the number of members with the object, and the exceptions.
-fn coverage_table(rows: &[CoverageRow]) -> String {
-    let members: Vec<_> =
-        rows.first().map(|r| r.members.iter().map(|c| c.member).collect()).unwrap_or_default();
+/// The columns in `header`, and one for each member. For a larger group, the number of members with the object, and the
+/// exceptions.
+fn coverage_table(header: &[&str], rows: Vec<(Vec<String>, &[CoverageCell])>) -> String {
+    let members = Vec::from_iter(rows.iter().take(1).flat_map(|(_, cells)| *cells).map(|cell| cell.member));
     let is_large = members.len() > COVERAGE_COLUMNS_MAX;
     let names: Vec<String> = match is_large {
-        true => vec!["PRESENT".into(), "MISSING".into()],
+        true => vec!["PRESENT".into(), "OTHERS".into()],
         false => members.iter().map(|m| m.to_string().to_uppercase()).collect(),
     };
-    let header: Vec<&str> =
-        ["OBJECT", "CLASS", "LABEL"].into_iter().chain(names.iter().map(|n| n.as_str())).collect();
-    let cells = rows.iter().map(|row| {
-        let mut line = vec![row.object.to_string(), row.class.to_string(), quoted(&row.label).into()];
+    let header: Vec<&str> = header.iter().copied().chain(names.iter().map(String::as_str)).collect();
+    let text = |cell: &CoverageCell| printable(&cell.state.to_string());
+    let lines = rows.into_iter().map(|(mut line, cells)| {
         if is_large {
-            let missing = row.members.iter().filter(|c| c.state != CoverageState::Present);
-            let missing: Vec<_> =
-                missing.map(|c| format!("{} ({})", c.member, cell_text(&c.state))).collect();
-            let all = row.members.len();
-            line.extend([format!("{} of {all}", all - missing.len()), missing.join(", ")]);
+            let others = cells.iter().filter(|cell| cell.state != CoverageState::Present);
+            let others = Vec::from_iter(others.map(|cell| format!("{} ({})", cell.member, text(cell))));
+            line.extend([format!("{} of {}", cells.len() - others.len(), cells.len()), others.join(", ")]);
         } else {
-            line.extend(members.iter().map(|m| {
-                row.members.iter().find(|c| c.member == *m).map(|c| cell_text(&c.state)).unwrap_or_default()
-            }));
+            let of =
+                |member: &_| cells.iter().find(|cell| cell.member == *member).map(text).unwrap_or_default();
+            line.extend(members.iter().map(of));
         }
         line
     });
-    table(&header, cells)
+    table(&header, lines)
 }
 
-fn show_coverage(rows: &[CoverageRow]) -> CommandOutput {
-    let complete =
-        rows.iter().filter(|r| r.members.iter().all(|c| c.state == CoverageState::Present)).count();
-    let text = coverage_table(rows);
-    let mut text = format!("{text}\n\n{complete} of {} objects are on every member", rows.len());
-    if let own @ 1.. = rows.iter().filter(|row| is_direct(row.object)).count() {
-        text += &format!("\nmember-only keys, which are neither replicated nor in backups: {own}");
-    }
+fn show_coverage(rows: &[CoverageRow], summary: &CoverageSummary) -> CommandOutput {
+    let lines = rows.iter().map(|row| {
+        (vec![row.object.to_string(), row.class.to_string(), quoted(&row.label).into()], &row.members[..])
+    });
+    let text = format!("{}\n\n{summary}", coverage_table(&["OBJECT", "CLASS", "LABEL"], lines.collect()));
     CommandOutput::new(text, Vec::from_iter(rows.iter().map(ObjectCoverage::new)))
+}
+
+fn show_found(FoundObjects { rows, summary, .. }: &FoundObjects) -> CommandOutput {
+    let lines = rows.iter().map(|row| {
+        let partition = row.partition.as_ref().map(ToString::to_string).unwrap_or_default();
+        let (name, protection) = (quoted(&row.name).into(), row.protection.words().join(", "));
+        (vec![row.object.to_string(), name, partition, row.kind.clone(), protection], &row.members[..])
+    });
+    let list = match rows.is_empty() {
+        true => "No object was found.".into(),
+        false => coverage_table(&["OBJECT", "LABEL", "PARTITION", "KIND", "PROTECTION"], lines.collect()),
+    };
+    let text = format!("{list}\n\nIn the whole group, {summary}");
+    CommandOutput::new(text, Vec::from_iter(rows.iter().map(NamedObject::new)))
+}
+
+fn cells(members: &[CoverageCell]) -> BTreeMap<String, Cell> {
+    members.iter().map(|it| (it.member.to_string(), cell(&it.state))).collect()
 }
 
 fields! {
@@ -115,8 +141,19 @@ fields! {
         object: u64 = row.object.0,
         class: String = row.class.to_string(),
         label: String = row.label.clone(),
-        members: BTreeMap<String, Cell> =
-            row.members.iter().map(|it| (it.member.to_string(), cell(&it.state))).collect(),
+        members: BTreeMap<String, Cell> = cells(&row.members),
+    }
+}
+
+fields! {
+    struct NamedObject(row: &FoundObject) {
+        object: u64 = row.object.0,
+        class: String = row.class.to_string(),
+        label: String = row.name.clone(),
+        partition: Option<String> = row.partition.as_ref().map(ToString::to_string),
+        kind: String = row.kind.clone(),
+        protection: Vec<&'static str> = row.protection.words(),
+        members: BTreeMap<String, Cell> = cells(&row.members),
     }
 }
 
@@ -124,7 +161,6 @@ fields! {
 mod tests {
     use super::*;
     use keyraft_core::domain::{MemberId, ObjectClass};
-    use keyraft_protocol::CoverageCell;
 
     #[test]
     fn coverage_golden() {
@@ -146,15 +182,16 @@ mod tests {
                 ],
             },
         ];
+        let shown = show_coverage(&rows, &CoverageSummary { complete: 1, missing: 1, ..Default::default() });
         assert_eq!(
-            show_coverage(&rows).text,
+            shown.text,
             "OBJECT  CLASS    LABEL  M1       M2\n\
              1       private  x      present  present\n\
              2       secret   y      present  failed 3 times: full\n\
              \n\
-             1 of 2 objects are on every member"
+             1 of 2 objects are on every member, and 1 is missing on a member"
         );
-        assert_eq!(show_coverage(&rows).json[1]["members"]["m2"]["tries"], 3);
+        assert_eq!(shown.json[1]["members"]["m2"]["tries"], 3);
     }
 
     #[test]
@@ -164,8 +201,12 @@ mod tests {
         let row =
             CoverageRow { object: ObjectId(1), class: ObjectClass::SecretKey, label: "x".into(), members };
         assert_eq!(
-            coverage_table(&[row]),
-            "OBJECT  CLASS   LABEL  PRESENT   MISSING\n1       secret  x      31 of 32  m7 (pending)"
+            show_coverage(&[row], &CoverageSummary::default())
+                .text
+                .split("\n\n")
+                .next()
+                .expect("has a table"),
+            "OBJECT  CLASS   LABEL  PRESENT   OTHERS\n1       secret  x      31 of 32  m7 (pending)"
         );
     }
 }

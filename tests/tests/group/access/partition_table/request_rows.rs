@@ -87,6 +87,10 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::StatusAtReadIndex => [(R::StatusAtReadIndex, LISTS)];
         R::Coverage { .. } => [(R::Coverage { after: None }, LISTS)];
         R::CoverageGaps => [(R::CoverageGaps, LISTS)];
+        R::FindObjects(_) => [
+            (R::FindObjects(keyraft_protocol::ObjectQuery::Gaps), LISTS),
+            (R::FindObjects(keyraft_protocol::ObjectQuery::Named { text: String::new(), partition: None }), LISTS),
+        ];
         R::Check => [(R::Check, LISTS)];
         R::Scrub(_) => [
             (R::Scrub(keyraft_protocol::ScrubRequest::Status), LISTS),
