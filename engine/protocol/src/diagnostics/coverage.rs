@@ -186,6 +186,8 @@ pub struct CoverageSummary {
     pub missing: u64,
     /// The others, which no member is known to lack.
     pub unknown: u64,
+    /// Those of the unknown ones that the answering member has not read yet.
+    pub unread: u64,
     /// The member-only keys among all of these.
     pub member_only: u64,
     /// The members that did not answer, or whose tokens do not.
@@ -205,12 +207,12 @@ impl fmt::Display for CoverageSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (all, silent) = (self.objects(), listed(&self.silent));
         let verb = |count| if count == 1 { "is" } else { "are" };
-        match self.unknown {
+        match self.unknown.saturating_sub(self.unread) {
             0 => write!(f, "{} of {all} objects are on every member", self.complete)?,
-            _ if self.silent.is_empty() => {
-                write!(f, "{} of {all} objects are not checked yet", self.unknown)?
-            }
-            _ => write!(f, "{} of {all} objects are on every member that answers", all - self.missing)?,
+            count => write!(f, "{count} of {all} objects are on every member that answers")?,
+        }
+        if self.unread > 0 {
+            write!(f, ", {} {} not checked yet", self.unread, verb(self.unread))?;
         }
         if self.missing > 0 {
             write!(f, ", and {} {} missing on a member", self.missing, verb(self.missing))?;
@@ -249,8 +251,9 @@ mod tests {
              known: no answer from the member or its token"
         );
         assert_eq!(
-            CoverageSummary { unknown: 2, outdated: Some(MemberId(1)), ..none() }.to_string(),
-            "2 of 2 objects are not checked yet. This may be outdated: m1 has no quorum, or is catching up"
+            CoverageSummary { unknown: 2, unread: 2, outdated: Some(MemberId(1)), ..none() }.to_string(),
+            "0 of 2 objects are on every member, 2 are not checked yet. This may be outdated: m1 has no quorum, or \
+             is catching up"
         );
     }
 }

@@ -86,7 +86,8 @@ impl Diagnostics {
         let (gaps, missing) = find_gaps(&state, &catalog, &members);
         let unread = if is_indexed { 0 } else { state.active_count().saturating_sub(catalog.count()) };
         let mut summary = summarize(&members, (catalog.count(), missing), &own_keys);
-        summary.unknown += unread as u64;
+        summary.unread = unread as u64;
+        summary.unknown += summary.unread;
         summary.outdated = (!is_confirmed || !is_indexed).then_some(self.cx.me);
         // An isolated member of a group with fencing says nothing about keys.
         if !is_confirmed && state.options().isolated_service == IsolatedService::Fence {
@@ -294,7 +295,7 @@ fn summarize(
     let others = (objects + own_keys.len() - missing) as u64;
     let (complete, unknown) = if silent.is_empty() { (others, 0) } else { (0, others) };
     let member_only = own_keys.len() as u64;
-    CoverageSummary { complete, missing: missing as u64, unknown, member_only, silent, outdated: None }
+    CoverageSummary { complete, missing: missing as u64, unknown, member_only, silent, ..Default::default() }
 }
 
 /// The secret and private keys in the own slot of each member that has any, and has answered.

@@ -25,7 +25,7 @@ use crate::{Author, DeletionKind, Effects, Object, PartitionRejection, Phase, Pl
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deleted {
-    kept: KeptTable,
+    pub(super) kept: KeptTable,
     /// The sum of the times that primaries have reported.
     timer_ms: u64,
     marks: KeptMarks,
