@@ -59,16 +59,14 @@ pub(super) fn describe_ring(name: String, mut versions: Vec<FoundObject>) -> Opt
 
 /// As standards write it.
 fn type_name(algorithm: KeyAlgorithm) -> String {
+    let text = algorithm.to_string();
     match algorithm {
         KeyAlgorithm::GenericSecret { bytes } => format!("{}-bit secret", u32::from(bytes) * 8),
-        KeyAlgorithm::Hmac { hash, .. } => format!("HMAC-{}", hash.name().to_uppercase()),
-        KeyAlgorithm::Ec(curve) => match curve.names().iter().find(|name| name.starts_with("p-")) {
-            Some(name) => format!("EC {}", name.to_uppercase()),
-            None => format!("EC {}", curve.names()[0]),
-        },
+        KeyAlgorithm::Hmac { .. } => text.split(':').next().unwrap_or_default().to_uppercase(),
+        KeyAlgorithm::Ec(_) => text.replace("ec:p", "EC P-").replace("ec:", "EC "),
         KeyAlgorithm::Ed25519 => "Ed25519".into(),
         KeyAlgorithm::Ed448 => "Ed448".into(),
-        other => other.to_string().to_uppercase().replace(':', "-"),
+        _ => text.to_uppercase().replace(':', "-"),
     }
 }
 
