@@ -358,6 +358,7 @@ mod tests {
             absent_machines: Vec::new(),
             suspended_clients: Vec::new(),
             suspended_operators: Vec::new(),
+            is_starting: false,
             other_epochs: Vec::new(),
             is_from_removed_member: false,
             removed: Vec::new(),

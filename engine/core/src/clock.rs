@@ -9,6 +9,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UnixMillis(pub u64);
 
+impl UnixMillis {
+    /// The milliseconds since this stored time. None if it lies so far in the future that a wrong clock has made it.
+    pub fn age(self, now: Self) -> Option<u64> {
+        let ahead = u128::from(self.0.saturating_sub(now.0));
+        (ahead <= crate::limits::DATE_AHEAD_MAX.as_millis()).then(|| now.0.saturating_sub(self.0))
+    }
+}
+
 /// How far a wall clock differs from the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockOffset {

@@ -271,7 +271,7 @@ pub use signers::handshake::offload_handshake;
 pub use signers::signature_traits::{AsyncSigningKey, Signature, VerifyingKey};
 pub use signers::signing_key::SigningKey;
 pub use spki;
-pub use status::{MemberHealth, MemberRole, MemberStatus, Problem, Status};
+pub use status::{AttentionItem, MemberHealth, MemberRole, MemberStatus, Problem, Status};
 pub use values::handle::asynchronous::Values;
 pub use values::value::{Listing, Revision, Value, ValueChange};
 pub use values::watch::WatchPosition;

@@ -1,7 +1,7 @@
 //! The status of a group, as a program gets it.
 
 use crate::Verdict;
-use crate::group::status::{Cause, Finding, MemberRow, StatusReport};
+use crate::group::status::{Attention, Cause, Finding, MemberRow, StatusReport};
 use keyraft_client::domain::{MemberId, ServingRole};
 use keyraft_client::protocol::GroupStatus;
 
@@ -17,6 +17,10 @@ pub struct Status {
     pub problems: Vec<Problem>,
     /// What will or may need attention, such as a certificate that expires soon, each with its advice.
     pub warnings: Vec<String>,
+    /// Those of the warnings that need a person, the most urgent first. They do not change the verdict.
+    pub attention: Vec<AttentionItem>,
+    /// True if the answering member has just started, and cannot judge the group yet. Ask again in a few seconds.
+    pub is_starting: bool,
     /// True if the group has a quorum, so that keys can be created, changed and deleted.
     pub can_change: bool,
     /// The group's id, in hexadecimal.
@@ -41,7 +45,9 @@ impl StatusReport {
             verdict: self.verdict,
             summary: self.summary.clone(),
             problems: self.findings.iter().map(|finding| Problem::new(group, finding.clone())).collect(),
-            warnings: self.notes.clone(),
+            warnings: self.attention.iter().map(Attention::sentence).chain(self.notes.clone()).collect(),
+            attention: self.attention.iter().map(AttentionItem::new).collect(),
+            is_starting: self.starting,
             can_change: self.can_change,
             id: facts.group.clone(),
             label: facts.label.clone(),
@@ -93,6 +99,29 @@ impl Problem {
     }
 }
 
+/// Something that needs a person although the group works, such as keys that are in no backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AttentionItem {
+    /// A word that never changes, such as `backup`. The manual's page "Status and metrics" lists all.
+    pub kind: &'static str,
+    /// What is the matter.
+    pub message: String,
+    /// What to do.
+    pub advice: String,
+    /// The command for that.
+    pub command: String,
+    /// The code of an event that says more, if there is one.
+    pub code: Option<&'static str>,
+}
+
+impl AttentionItem {
+    fn new(item: &Attention) -> Self {
+        let Attention { kind, text: message, step } = item.clone();
+        Self { kind: kind.name(), message, advice: step.text, command: step.command, code: step.event }
+    }
+}
+
 /// A member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -114,6 +143,8 @@ pub struct MemberStatus {
     pub reason: Option<String>,
     /// What it has just reported about itself.
     pub health: MemberHealth,
+    /// True if it has just started, and is not back in service yet.
+    pub is_starting: bool,
     /// The version of keyraft that it ran at its last start.
     pub version: String,
 }
@@ -139,6 +170,7 @@ impl MemberStatus {
                 Some(true) if row.refuses.is_some() => MemberHealth::Refusing,
                 Some(true) => MemberHealth::Healthy,
             },
+            is_starting: row.starting,
             version: listed.version.clone(),
         }
     }

@@ -296,6 +296,8 @@ pub enum Answer {
     ClientRecords(std::collections::BTreeMap<Name, ClientRecord>),
     /// The answer to FindObjects.
     FoundObjects(Box<FoundObjects>),
+    /// The answer to OpenItems.
+    OpenItems(crate::OpenItems),
 }
 
 #[cfg(test)]

@@ -65,11 +65,13 @@ pub use diagnostics::coverage::{
     ObjectQuery, Protection,
 };
 pub use diagnostics::status::{
-    ConflictAnswer, ConflictRequest, GroupStatus, MemberStatus, OtherEpoch, Standing,
+    ConflictAnswer, ConflictRequest, ExpiringObject, GroupStatus, MemberStatus, OpenItems, OtherEpoch,
+    Standing,
 };
 pub use diagnostics::telemetry::{
-    ClientActivity, Compared, ComparisonRow, ComparisonTotals, EventLevel, LoggedEvent, MemberActivity,
-    MemberHealth, MemberHealthReport, Operation, Percentiles, RemovedMember, TokenHealth,
+    CallerKind, CallerReport, ClientActivity, Compared, ComparisonRow, ComparisonTotals, Deployment,
+    EventLevel, Launcher, LoggedEvent, MemberActivity, MemberHealth, MemberHealthReport, Operation,
+    Percentiles, RemovedMember, TokenHealth,
 };
 pub use diagnostics::{
     Damage, DamagedPart, Dependencies, Dependency, DependencyKind, FailedLookup, OwnList, OwnListRequest,

@@ -21,7 +21,7 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_protocol::{OtherEpoch, RemovedMember};
+use keyraft_protocol::{Deployment, OtherEpoch, RemovedMember};
 use keyraft_token::Token;
 use parking_lot::Mutex;
 use tracing::{info, warn};
@@ -93,6 +93,7 @@ pub(crate) struct Diagnostics {
     kmip_port: Option<Arc<KmipCertificate>>,
     /// Where a private recovery key would be on this machine.
     key_file: Option<PathBuf>,
+    deployment: Option<Deployment>,
 }
 
 // Updates the member's metrics, and logs changes of the primary.

@@ -9,9 +9,10 @@ use keyraft_core::domain::{MemberId, ObjectId, PartitionId, Principal, UseKind};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, Callers, ClientProcesses, ClientRequest, CreateMethod, Dependence,
-    DependentApplication, FailureKind, KeyManagement, KeyRef, MemberActivity, Operation, Persistence,
-    Request, RetryAdvice, SeenProcesses, SlotAnswer, SlotCall, SlotRequest, ValueCall,
+    Answer, ApiError, ApiResult, CallerKind, CallerReport, Callers, ClientProcesses, ClientRequest,
+    CreateMethod, Dependence, DependentApplication, FailureKind, KeyManagement, KeyRef, MemberActivity,
+    Operation, Persistence, Request, RetryAdvice, SeenProcesses, SlotAnswer, SlotCall, SlotRequest,
+    ValueCall,
 };
 use parking_lot::Mutex;
 use tracing::warn;
@@ -41,12 +42,14 @@ pub(crate) struct OperationInfo {
     object: Option<ObjectId>,
     tries: u8,
     partition: PartitionId,
+    /// False for an application's call to the virtual slot.
+    is_command: bool,
 }
 
 #[derive(Clone)]
 pub(super) struct LoggedOperation {
     at: UnixMillis,
-    client: Principal,
+    client: (Principal, CallerKind),
     info: OperationInfo,
     by: MemberId,
     duration: Duration,
@@ -68,6 +71,7 @@ pub(crate) fn operation_info(request: &ClientRequest) -> Option<OperationInfo> {
         object,
         tries: 1,
         partition: PartitionId::DEFAULT,
+        is_command: true,
     };
     // The duration of a watch is that of its wait, and would hide those of the other calls.
     let waits = |request: &SlotRequest| request.values().is_some_and(|call| !call.wait().is_zero());
@@ -89,6 +93,7 @@ pub(crate) fn slot_call_info(call: &SlotCall) -> OperationInfo {
     OperationInfo {
         tries: call.tries.max(1),
         partition: call.partition(),
+        is_command: false,
         ..slot_request_info(&call.request)
     }
 }
@@ -153,6 +158,7 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
         object,
         tries: 1,
         partition: PartitionId::DEFAULT,
+        is_command: true,
     }
 }
 
@@ -224,7 +230,7 @@ pub(crate) struct OperationLog {
     #[new(default)]
     callers: Mutex<CallerTable>,
     #[new(default)]
-    dependent_applications: Mutex<DependentConnections>,
+    connections: Mutex<Connections>,
     /// Requests under which members were lost that were logged recently.
     #[new(default)]
     loss_warnings: LogThrottle<WarningKey>,
@@ -281,11 +287,15 @@ impl OperationLog {
         let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let at = UnixMillis(self.cx.clock.unix().0.saturating_sub(millis));
         let failure = result.as_ref().err().map(|failure| (failure.ckr(), truncated(&failure.message)));
-        let operation = LoggedOperation { at, client, info, by, duration, failure };
-        // It is normal that a standby member sends a client to another member.
-        let is_error = result.as_ref().is_err_and(|failure| failure.kind != FailureKind::Standby);
+        let operation =
+            LoggedOperation { at, client: with_kind(client, info.is_command), info, by, duration, failure };
+        // It is normal that a standby member sends a client to another member. A request for approval is shown by itself,
+        // for as long as it is open.
+        let is_error = result
+            .as_ref()
+            .is_err_and(|failure| failure.kind != FailureKind::Standby && failure.approval.is_none());
         let error = is_error.then(|| operation.clone().into_row(&self.cx));
-        self.clients.lock().record(&operation.client.0, at, error);
+        self.clients.lock().record(&operation.client, at, error);
         self.recent_operations.push(operation);
     }
 
@@ -293,7 +303,7 @@ impl OperationLog {
     pub fn operations(&self, client: Option<&str>, last: u32) -> Vec<Operation> {
         let last = usize::try_from(last.min(limits::EXPLAIN_ROWS_MAX)).unwrap_or(usize::MAX);
         let is_selected =
-            |operation: &LoggedOperation| client.is_none_or(|name| is_called(&operation.client, name));
+            |operation: &LoggedOperation| client.is_none_or(|name| is_called(&operation.client.0, name));
         let rows = self.recent_operations.last(last, is_selected).into_iter();
         rows.map(|operation| operation.into_row(&self.cx)).collect()
     }
@@ -312,7 +322,7 @@ impl OperationLog {
         for (_, _, by, _) in recent.iter().filter(|(.., age)| *age <= limits::LOAD_WINDOW) {
             *executed_by.entry(*by).or_default() += 1;
         }
-        let clients = self.clients.lock().rows();
+        let clients = self.clients.lock().rows().into_values().collect();
         MemberActivity {
             uses: latency(&[Kind::Sign, Kind::Verify, Kind::Encrypt, Kind::Decrypt, Kind::Wrap]),
             changes: latency(&[Kind::Create, Kind::Import, Kind::Change, Kind::Delete]),
@@ -338,7 +348,7 @@ impl LoggedOperation {
         let (code, reason) = self.failure.unwrap_or_default();
         Operation {
             at: self.at,
-            client: self.client.0,
+            client: self.client.0.0,
             kind: partition.map_or_else(|| name.into(), |partition| format!("{name} in {partition}")),
             mechanism: self.info.mechanism,
             object: self.info.object,
@@ -395,51 +405,50 @@ impl OperationLog {
     }
 }
 
-// The connected applications that could use no other member, for `status`.
+// Who is connected, and which of the applications could use no other member, for `status`.
 
-/// An entry ends with its connection.
+/// An entry ends with its connection, so the limits of connections bound it.
 #[derive(Default)]
-struct DependentConnections {
-    configured: BTreeMap<ConnectionId, DependentApplication>,
+struct Connections {
+    open: BTreeMap<ConnectionId, ((Principal, CallerKind), Option<Dependence>)>,
     /// The processes that made their last call while the group had one member. Only a call tells them of others.
     idle: BTreeMap<ConnectionId, (u64, Principal)>,
 }
 
-impl DependentConnections {
-    pub fn remove(&mut self, connection: ConnectionId) {
-        self.configured.remove(&connection);
-        self.idle.remove(&connection);
-    }
+/// Root runs both commands and programs under one name.
+fn with_kind(client: Principal, is_command: bool) -> (Principal, CallerKind) {
+    let kind = match (client.application_name().is_some(), client.is_user()) {
+        (true, _) => CallerKind::Application,
+        (false, false) => CallerKind::Operator,
+        (false, true) if is_command => CallerKind::CommandLine,
+        (false, true) => CallerKind::SocketUser,
+    };
+    (client, kind)
 }
 
 /// What a request shows about its sender. Only the sender knows whether its single address is a member's own.
-fn dependence(caller: &Caller, request: &Request) -> Option<(Principal, Dependence)> {
+fn dependence(caller: &Caller, request: &Request) -> Option<Dependence> {
     let Request::Client(request) = request else { return None };
     let has_no_choice =
         matches!(request, ClientRequest::Slot(call) if !call.ranked && !call.is_to_member_slot());
     match (caller, request) {
-        (Caller::Local { uid, .. }, _) if has_no_choice => {
-            Some((Principal::of_user(*uid), Dependence::OneSocket))
-        }
-        (Caller::Application(name), ClientRequest::FixedMember) => {
-            Some((Principal::of_application(name), Dependence::FixedList))
-        }
+        (Caller::Local { .. }, _) if has_no_choice => Some(Dependence::OneSocket),
+        (Caller::Application(_), ClientRequest::FixedMember) => Some(Dependence::FixedList),
         _ => None,
     }
 }
 
 impl OperationLog {
     pub fn record_dependence(&self, connection: ConnectionId, caller: &Caller, request: &Request) {
-        if let Some((client, why)) = dependence(caller, request) {
-            let application = DependentApplication { client, member: self.cx.me, why };
-            self.dependent_applications.lock().configured.insert(connection, application);
+        if let Some(why) = dependence(caller, request) {
+            self.connections.lock().open.entry(connection).and_modify(|(_, known)| *known = Some(why));
         } else if let (Caller::Application(name), Request::Client(ClientRequest::Slot(call))) =
             (caller, request)
             && !call.ranked
             && !call.is_to_member_slot()
         {
             let is_alone = self.is_only_member();
-            let idle = &mut self.dependent_applications.lock().idle;
+            let idle = &mut self.connections.lock().idle;
             if is_alone {
                 idle.entry(connection).or_insert_with(|| (call.process, Principal::of_application(name)));
             } else {
@@ -455,17 +464,17 @@ impl OperationLog {
     /// Those that are connected to this member.
     pub fn dependents(&self) -> Vec<DependentApplication> {
         let has_grown = !self.is_only_member();
-        let all: BTreeSet<_> = {
-            let connections = self.dependent_applications.lock();
-            let idle =
-                connections.idle.values().filter(|_| has_grown).map(|(_, client)| DependentApplication {
-                    client: client.clone(),
-                    member: self.cx.me,
-                    why: Dependence::FixedList,
-                });
-            connections.configured.values().cloned().chain(idle).collect()
-        };
-        all.into_iter().collect()
+        let connections = self.connections.lock();
+        let configured = connections.open.values().filter_map(|((client, _), why)| Some((client, (*why)?)));
+        let idle = connections
+            .idle
+            .values()
+            .filter(|_| has_grown)
+            .map(|(_, client)| (client, Dependence::FixedList));
+        let all = configured.chain(idle);
+        let all =
+            all.map(|(client, why)| DependentApplication { client: client.clone(), member: self.cx.me, why });
+        BTreeSet::from_iter(all).into_iter().collect()
     }
 
     /// A member that does not answer is left out: `status` shows it by its health report.
@@ -476,8 +485,38 @@ impl OperationLog {
         Answer::DependentApplications(all)
     }
 
-    pub fn forget_dependence(&self, connection: ConnectionId) {
-        self.dependent_applications.lock().remove(connection);
+    pub fn record_connection(&self, connection: ConnectionId, caller: &Caller, is_command: bool) {
+        if !matches!(caller, Caller::Member(_) | Caller::Recovering(_) | Caller::Unproven) {
+            let client = with_kind(caller.principal(), is_command);
+            self.connections.lock().open.insert(connection, (client, None));
+        }
+    }
+
+    pub fn forget_connection(&self, connection: ConnectionId) {
+        let mut connections = self.connections.lock();
+        connections.open.remove(&connection);
+        connections.idle.remove(&connection);
+    }
+
+    /// Who is connected to this member, and who has called it lately.
+    pub fn caller_reports(&self) -> Vec<CallerReport> {
+        let active = self.clients.lock().rows().into_iter();
+        let mut all = BTreeMap::from_iter(active.map(|(client, activity)| (client, (0, Some(activity)))));
+        for (client, _) in self.connections.lock().open.values() {
+            all.entry(client.clone()).or_insert((0, None)).0 += 1;
+        }
+        self.cx.state.read(|state| {
+            let operators =
+                BTreeSet::from_iter(state.access().operators().map(|(it, _)| Principal::of_operator(it)));
+            let reports = all.into_iter().map(|((client, kind), (connections, activity))| {
+                let is_removed = match client.application() {
+                    Some(name) => !state.applications().contains(&name),
+                    None => client.operator_name().is_some() && !operators.contains(&client),
+                };
+                CallerReport { client, kind, is_removed, connections, activity }
+            });
+            reports.collect()
+        })
     }
 }
 
@@ -513,7 +552,7 @@ mod tests {
         let why = |caller: &Caller, ranked, to_member_slot| {
             let slot = if to_member_slot { keyraft_protocol::SlotName::Member } else { Default::default() };
             let call = SlotCall { ranked, slot, ..SlotCall::new(SlotRequest::Info) };
-            dependence(caller, &Request::Client(ClientRequest::Slot(Box::new(call)))).map(|(_, why)| why)
+            dependence(caller, &Request::Client(ClientRequest::Slot(Box::new(call))))
         };
         let (local, web) = (
             Caller::Local { uid: 33, pid: None, is_operator: false },

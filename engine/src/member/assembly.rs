@@ -82,6 +82,8 @@ pub(super) fn assemble(
     let node_health =
         NodeHealth::new(config.dir.clone(), config.monitored_interfaces.clone(), cx.clock.now());
     let shared_socket = (!config.socket_users.is_empty()).then(|| config.socket.clone());
+    let socket = std::path::absolute(&config.socket).unwrap_or_default().display().to_string();
+    let deployment = config.deployment.clone().map(|it| keyraft_protocol::Deployment { socket, ..it });
 
     let quorum = feature!(Quorum, cx, progress);
     let keyring = feature!(Keyring, cx, keys);
@@ -149,7 +151,8 @@ pub(super) fn assemble(
         config.socket_users,
         shared_socket,
         parts.kmip_port,
-        parts.key_file
+        parts.key_file,
+        deployment
     );
     let objects = feature!(
         Objects,

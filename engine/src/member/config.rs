@@ -10,6 +10,7 @@ use crate::transport::pki::kmip::{host_names, is_host_name};
 use crate::transport::{KmipConfig, check_socket_path};
 use keyraft_core::domain::HostPort;
 use keyraft_custody::admission::Domain;
+use keyraft_protocol::Deployment;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenConfig, TokenSettings};
 use std::fmt;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -39,6 +40,8 @@ pub struct MemberConfig<D = Domain> {
     pub monitored_interfaces: Vec<String>,
     /// Holds virtual addresses on its machine. Without one, this member is passed over as a holder.
     pub address_host: Option<Arc<dyn AddressHost>>,
+    /// How it is run, for the advice of `status`. The member adds its socket.
+    pub deployment: Option<Deployment>,
 }
 
 /// A setting with which no member works. The caller words it, because it knows under which name it was given.
@@ -80,6 +83,7 @@ impl MemberConfig<()> {
             timings: Timings::default(),
             monitored_interfaces: Vec::new(),
             address_host: None,
+            deployment: Some(Deployment::default()),
         }
     }
 
@@ -117,6 +121,7 @@ impl MemberConfig<()> {
             timings: self.timings,
             monitored_interfaces: self.monitored_interfaces,
             address_host: self.address_host,
+            deployment: self.deployment,
         }
     }
 }

@@ -176,6 +176,7 @@ impl Dispatcher {
                 Ok(Answer::Done)
             }
             ClientRequest::Status => Ok(self.diagnostics.status()),
+            ClientRequest::OpenItems => Ok(Answer::OpenItems(self.diagnostics.open_items())),
             ClientRequest::Standing => Ok(Answer::Standing(Box::pin(self.diagnostics.standing()).await)),
             ClientRequest::ConflictReport => {
                 Ok(Answer::ConflictReport(Box::pin(self.diagnostics.conflict_report()).await?.map(Box::new)))

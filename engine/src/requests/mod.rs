@@ -222,11 +222,15 @@ impl Handler for Service {
         }
     }
 
+    fn opened(&self, connection: ConnectionId, caller: &Caller, is_command: bool) {
+        self.0.operation_log.record_connection(connection, caller, is_command);
+    }
+
     fn closed(&self, connection: ConnectionId) {
         self.0.audit.forget_login(connection);
         self.0.admission.forget_join(connection);
         self.0.responder.iter().for_each(|responder| responder.forget(connection));
-        self.0.operation_log.forget_dependence(connection);
+        self.0.operation_log.forget_connection(connection);
         self.0.objects.streams.disconnect(connection);
         self.0.backups.disconnect(connection);
         self.0.diagnostics.forget_comparison(connection);

@@ -149,6 +149,13 @@ impl Serving {
         self.is_new() && !self.quorum.is_token_compared()
     }
 
+    /// True while `status` calls this member starting. What it knows of the group is then from before its start.
+    pub fn awaits_confirmation(&self) -> bool {
+        !self.quorum.is_confirmed()
+            && self.cx.clock.now().saturating_duration_since(self.started) < limits::STARTING_MAX
+            && self.check_not_evicted().is_ok()
+    }
+
     fn is_new(&self) -> bool {
         self.cx.clock.now().saturating_duration_since(self.started) < limits::ISOLATION_GRACE
     }
@@ -159,7 +166,7 @@ impl Serving {
 impl Serving {
     /// A member that was rolled back or away never receives the entry that removes it, and would serve deleted keys
     /// as if it were isolated. It recognizes that it is not: it reaches the others, and most of them refuse it.
-    fn check_not_evicted(&self) -> ApiResult<()> {
+    pub fn check_not_evicted(&self) -> ApiResult<()> {
         let is_confirmed = self.quorum.is_confirmed();
         let refuses = |id: &MemberId| counts_as_refusal(self.cx.links.refusal_age(*id), is_confirmed);
         let is_refused = |state: &keyraft_state::State| {

@@ -3,38 +3,39 @@
 
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::limits;
-use keyraft_protocol::{ClientActivity, Operation};
+use keyraft_protocol::{CallerKind, ClientActivity, Operation, Principal};
 use std::collections::BTreeMap;
 
-/// The clients that were active last.
+/// The clients that were active last. A user's commands and programs count apart.
 #[derive(Debug, Default)]
-pub struct ClientTable(BTreeMap<String, ClientActivity>);
+pub struct ClientTable(BTreeMap<(Principal, CallerKind), ClientActivity>);
 
 impl ClientTable {
     /// Counts an operation. `error` describes it if it has failed.
-    pub fn record(&mut self, client: &str, at: UnixMillis, error: Option<Operation>) {
+    pub fn record(&mut self, client: &(Principal, CallerKind), at: UnixMillis, error: Option<Operation>) {
         if let Some(row) = self.0.get_mut(client) {
             return count(row, at, error);
         }
         if self.0.len() >= limits::ACTIVE_CLIENTS_MAX
-            && let Some(idle) = self.0.values().min_by_key(|row| row.last_seen).map(|row| row.client.clone())
+            && let Some(idle) =
+                self.0.iter().min_by_key(|(_, row)| row.last_seen).map(|(idle, _)| idle.clone())
         {
             self.0.remove(&idle);
         }
         let mut row = ClientActivity {
-            client: client.into(),
+            client: client.0.to_string(),
             operations: 0,
             errors: 0,
             last_seen: at,
             last_errors: Vec::new(),
         };
         count(&mut row, at, error);
-        self.0.insert(client.into(), row);
+        self.0.insert(client.clone(), row);
     }
 
     /// All clients, by name.
-    pub fn rows(&self) -> Vec<ClientActivity> {
-        self.0.values().cloned().collect()
+    pub fn rows(&self) -> BTreeMap<(Principal, CallerKind), ClientActivity> {
+        self.0.clone()
     }
 }
 
@@ -56,6 +57,10 @@ mod tests {
     use super::*;
     use keyraft_core::domain::MemberId;
 
+    fn user(uid: u64) -> (Principal, CallerKind) {
+        (Principal(format!("uid:{uid}")), CallerKind::SocketUser)
+    }
+
     fn error(code: u64) -> Option<Operation> {
         Some(Operation {
             at: UnixMillis(1),
@@ -76,10 +81,10 @@ mod tests {
     fn keeps_the_latest_different_errors() {
         let mut table = ClientTable::default();
         for code in [1, 2, 3, 4, 3, 3, 3] {
-            table.record("uid:1", UnixMillis(1), error(code));
+            table.record(&user(1), UnixMillis(1), error(code));
         }
-        table.record("uid:1", UnixMillis(2), None);
-        let row = &table.rows()[0];
+        table.record(&user(1), UnixMillis(2), None);
+        let row = &table.rows()[&user(1)];
         assert_eq!((row.operations, row.errors, row.last_seen), (8, 7, UnixMillis(2)));
         assert_eq!(row.last_errors.iter().map(|error| error.code).collect::<Vec<_>>(), [2, 4, 3]);
     }
@@ -88,12 +93,12 @@ mod tests {
     fn forgets_the_client_that_was_idle_for_longest() {
         let mut table = ClientTable::default();
         for at in 0..1000 {
-            table.record(&format!("uid:{at}"), UnixMillis(at), None);
-            table.record("client:web", UnixMillis(at), None);
+            table.record(&user(at), UnixMillis(at), None);
+            table.record(&user(5000), UnixMillis(at), None);
         }
         let rows = table.rows();
         assert_eq!(rows.len(), limits::ACTIVE_CLIENTS_MAX);
-        assert_eq!(rows[0].operations, 1000);
-        assert!(rows.iter().all(|row| row.last_seen.0 > 900), "{rows:?}");
+        assert_eq!(rows[&user(5000)].operations, 1000);
+        assert!(rows.values().all(|row| row.last_seen.0 > 900), "{rows:?}");
     }
 }

@@ -4,8 +4,8 @@
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{MemberId, Resource};
 use keyraft_protocol::{
-    BackupStatus, Expiry, ExpiryKind, GroupStatus, LockStatus, MemberHealthReport, PartitionRow, ScrubStatus,
-    TokenHealth,
+    BackupStatus, Expiry, ExpiryKind, GroupStatus, LockStatus, MemberHealthReport, OpenItems, PartitionRow,
+    ScrubStatus, TokenHealth,
 };
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -19,7 +19,11 @@ pub struct OwnStatus {
     pub health: MemberHealthReport,
     pub conflicts: Vec<MemberId>,
     pub scrub: ScrubStatus,
+    pub now: UnixMillis,
     pub backup: BackupStatus,
+    pub clients_newer_than_backup: u64,
+    pub suspended_rules: u64,
+    pub open_items: OpenItems,
     pub lock: LockStatus,
     pub expiries: Vec<Expiry>,
     pub partitions: Vec<PartitionRow>,
@@ -32,8 +36,16 @@ pub struct OwnStatus {
 
 /// The name, help text and value of each gauge without labels. A new one is one more row.
 fn gauges(own: &OwnStatus) -> Vec<(&'static str, &'static str, u64)> {
-    let OwnStatus { group, health, scrub, backup, lock, .. } = own;
-    let seconds = |at: Option<UnixMillis>| at.map_or(0, |at| at.0 / 1000);
+    let OwnStatus { group, health, scrub, now, backup, lock, open_items, .. } = own;
+    // A date in the future would keep the alerts about old ones silent.
+    let seconds = |at: Option<UnixMillis>| at.filter(|at| at.age(*now).is_some()).map_or(0, |at| at.0 / 1000);
+    let callers = health.callers.iter().flatten();
+    let applications = callers.filter(|it| it.kind.is_application() && it.connections > 0).count() as u64;
+    let key_holders = group.members.iter().filter(|row| row.has_private_recovery_key).count() as u64;
+    let knowing = group
+        .absent_machines
+        .iter()
+        .filter(|it| !it.valid_secrets(health.join_secret.into_iter()).is_empty());
     let in_sync = group.members.iter().filter(|row| row.in_sync).count() as u64;
     let is_primary = own.leads_a_quorum && group.primary == Some(group.answered_by);
     let (token_works, has_conflict) = (health.token == TokenHealth::Healthy, !own.conflicts.is_empty());
@@ -48,6 +60,13 @@ fn gauges(own: &OwnStatus) -> Vec<(&'static str, &'static str, u64)> {
         ("token_healthy", "1 if this member's token works", token_works.into()),
         ("audit_healthy", "1 if this member can write its audit log", health.audit_problem.is_none().into()),
         ("history_conflict", "1 if a member's history conflicts with the group's", has_conflict.into()),
+        (
+            "starting",
+            "1 from this member's start until a primary has confirmed it",
+            health.is_starting.into(),
+        ),
+        ("primary_changes", "Changes of the primary in the last 5 minutes", group.leader_changes.into()),
+        ("connected_applications", "Applications that have a connection to this member", applications),
         ("term", "Raft's term", group.term),
         ("applied_index", "The last log entry that this member has applied", group.applied.0),
         ("objects", "Objects of the group that are completely created", group.objects),
@@ -62,6 +81,34 @@ fn gauges(own: &OwnStatus) -> Vec<(&'static str, &'static str, u64)> {
             "backup_newer_values",
             "1 if a value was written after the last backup",
             group.has_newer_values.into(),
+        ),
+        (
+            "backup_newer_clients",
+            "KMIP clients whose certificate the last backup lacks",
+            own.clients_newer_than_backup,
+        ),
+        (
+            "backup_dated_in_future",
+            "1 if a wrong clock has dated the last backup",
+            backup.is_dated_in_future(*now).into(),
+        ),
+        ("approval_requests", "Requests that wait for approval, or to be run", open_items.approval_count),
+        ("suspended_approval_rules", "Approval rules that a restore has suspended", own.suspended_rules),
+        (
+            "stored_certificates_expiring",
+            "Stored certificates with less than 30 days left and no successor",
+            open_items.certificate_count,
+        ),
+        ("recovery_key_machines", "Members whose machine has a private recovery key", key_holders),
+        (
+            "removed_machines_with_secrets",
+            "Removed machines that know a valid PIN or join secret",
+            knowing.count() as u64,
+        ),
+        (
+            "domain_warnings",
+            "Warnings about the members' cloning domains",
+            group.domain_warnings().len() as u64,
         ),
         ("suspended_clients", "Clients that wait to be resumed after a restore", clients),
         ("suspended_operators", "Operators that are suspended", operators),

@@ -178,6 +178,7 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
         | R::OwnList(_)
         | R::FailedLookups
         | R::Standing
+        | R::OpenItems
         | R::ConflictReport
         | R::Scrub(ScrubRequest::Status | ScrubRequest::Wait(_))
         | R::Backup(

@@ -1,10 +1,11 @@
 //! The options of all commands, the member or the data directory that they name, and the question that `--yes` skips.
 
 use std::io::{self, IsTerminal};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use keyraft::operations::status::Invocation;
 use keyraft_core::bounded_read;
 use keyraft_core::domain::{HostPort, KeyAlgorithm, Name, PartitionId};
 use keyraft_core::limits::{self, TYPED_LINE_MAX_BYTES};
@@ -16,9 +17,9 @@ use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::operator::connect_as_operator;
 use crate::member_client::{MemberClient, SocketClient};
 use crate::process;
+use crate::serve::deployment;
 
-/// The configuration file of a member that was installed from a package.
-pub const DEFAULT_CONFIG: &str = "/etc/keyraft/keyraft.toml";
+pub use keyraft::operations::status::DEFAULT_CONFIG;
 
 /// Options of all commands.
 #[derive(Clone, Debug, Args)]
@@ -66,6 +67,9 @@ pub struct Global {
     /// The `--partition` of `key`, for its verbs.
     #[arg(skip)]
     pub partition: Option<Name>,
+    /// The first word of the command line.
+    #[arg(skip)]
+    pub program: Option<PathBuf>,
 }
 
 impl Global {
@@ -96,7 +100,35 @@ impl Global {
         if let Some(folder) = &self.operator {
             return connect_as_operator(folder, self.via.as_deref(), self.deadline()).await;
         }
-        SocketClient::for_person(self.socket_path()?).connect().await
+        let advice = || self.own_deployment().map(|it| self.invocation().start_advice(&it));
+        SocketClient::for_person(self.socket_path()?).connect_or_advise(advice).await
+    }
+
+    /// How commands in advice reach the same group. It has no relative path and needs no variable, because people paste
+    /// such commands into other terminals.
+    pub(crate) fn invocation(&self) -> Invocation {
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.into());
+        let plain = match &self.program {
+            Some(path) if path.components().count() > 1 => Invocation::new(&absolute(path).to_string_lossy()),
+            Some(name) => Invocation::new(&name.to_string_lossy()),
+            None => Invocation::default(),
+        };
+        match (&self.operator, &self.socket) {
+            (Some(folder), _) => plain.as_operator(&absolute(folder), self.via.as_deref()),
+            (None, Some(socket)) => plain.at_socket(&absolute(socket)),
+            (None, None) => plain.with_config(&absolute(&self.config)),
+        }
+    }
+
+    /// The command that starts the member of the configuration. None if the caller has named a socket or a folder.
+    pub fn start_command(&self) -> Option<String> {
+        self.invocation().start(&self.own_deployment()?)
+    }
+
+    fn own_deployment(&self) -> Option<keyraft_protocol::Deployment> {
+        let config =
+            (self.socket.is_none() && self.operator.is_none()).then(|| Config::load(&self.config))?;
+        Some(deployment::of_stopped_member(&config.ok()?))
     }
 
     pub(crate) fn socket_path(&self) -> Result<PathBuf> {

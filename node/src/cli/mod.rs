@@ -92,6 +92,7 @@ impl Cli {
         if is_default && !matches!(cli.command, Command::Setup(_)) {
             cli.global.config = default_config(Path::new(DEFAULT_CONFIG), Path::new(LOCAL_CONFIG)).into();
         }
+        cli.global.program = std::env::args_os().next().map(Into::into);
         cli.global.has_explicit_deadline = is_explicit("deadline");
         if let (Command::Demo(demo), Some((_, own))) = (&mut cli.command, matches.subcommand()) {
             demo.note_given(own);

@@ -101,7 +101,7 @@ impl Action for Member {
                 if group.members.iter().any(|member| !member.in_sync && member.reason.is_none()) {
                     reports = client.request_if_allowed(&group, typed::health_reports()).await?;
                 }
-                Ok(output::members(&output::with_refused_keys(group, &reports.unwrap_or_default())))
+                Ok(output::members(&output::with_reported_reasons(group, &reports.unwrap_or_default())))
             }
             Self::CanStop(one) => can_stop(client, &one.member, global.json).await,
             Self::Remove(remove) => remove.run(client, global).await,

@@ -6,7 +6,7 @@ use keyraft_protocol::{DomainChange, MemberStatus, SecretBytes};
 
 use super::ceremony::request::begin_ceremony;
 use super::prelude::*;
-use crate::output::{LockView, ROTATE_COMMAND, domain_warnings};
+use crate::output::{LockView, ROTATE_COMMAND};
 use crate::secret::{SecretPurpose, SecretSource};
 
 /// Rotate the storage master key (SMK), which protects all keys of the group
@@ -150,7 +150,7 @@ fn list_domains(status: &GroupStatus) -> CommandOutput {
     };
     let members = status.members.iter().map(MemberDomains::new).collect();
     let text = table(&["MEMBER", "NAME", "CONFIGURED", "ADDED"], status.members.iter().map(cells));
-    CommandOutput::new(text, Domains { members }).with_warnings(&domain_warnings(status))
+    CommandOutput::new(text, Domains { members }).with_warnings(&status.domain_warnings())
 }
 
 fields! {

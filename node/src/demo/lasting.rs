@@ -170,7 +170,7 @@ fields! {
     struct Stopped { dir: PathBuf, stopped: Vec<String> }
 }
 
-const RECORD: &str = "demo.json";
+pub(crate) const RECORD: &str = "demo.json";
 
 #[derive(Serialize, Deserialize)]
 struct Record {

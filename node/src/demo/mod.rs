@@ -20,6 +20,7 @@ mod steps; // what is demonstrated, in its order
 
 pub use arguments::Demo;
 pub use group::{free_ports, softhsm_conf};
+pub(crate) use lasting::RECORD;
 
 use crate::command::prelude::*;
 use crate::process;

@@ -112,6 +112,11 @@ impl SocketClient {
 
     /// Connects. An error if no member is running.
     pub async fn connect(&self) -> Result<MemberClient> {
+        self.connect_or_advise(|| None).await
+    }
+
+    /// The same for a caller that may know how the member is started.
+    pub async fn connect_or_advise(&self, start: impl FnOnce() -> Option<String>) -> Result<MemberClient> {
         let denied = |e: std::io::Error| e.kind() == std::io::ErrorKind::PermissionDenied;
         let client = self.connections.clone();
         let opened = on_thread(move || client.open()).await;
@@ -128,8 +133,11 @@ impl SocketClient {
                     Some(reason) => {
                         format!("it is started again by itself. Its last attempt ended with: {reason}")
                     }
-                    None => "start the member with 'keyraft serve', or specify another socket with --socket"
-                        .into(),
+                    None => {
+                        let start = start()
+                            .unwrap_or_else(|| "start the member as usual, or with 'keyraft serve'".into());
+                        format!("{start}, or specify another socket with --socket")
+                    }
                 };
                 let what = format!("no member answers at {}", failure.message);
                 CommandError::new(Exit::Unreachable, what, remedy)
@@ -153,9 +161,7 @@ impl Connections {
                     error if error.is_timeout() => "not reachable: no answer in time".into(),
                     error => error.to_string(),
                 };
-                let text = format!(
-                    "{path}: {why}. Is the member running ('keyraft serve'), and is this its socket?"
-                );
+                let text = format!("{path}: {why}. Is the member running, and is this its socket?");
                 // Nothing was sent, so the request can be repeated.
                 ApiError::new(FailureKind::NotPrimary { primary: None }, text)
             },
@@ -320,7 +326,7 @@ mod tests {
         let open = |name: &str| {
             SocketClient::new(dir.path().join(name)).connections.open().expect_err("nobody serves")
         };
-        assert!(open("socket").message.contains("keyraft serve"));
+        assert!(open("socket").message.contains("Is the member running"));
         assert_eq!(open(&"x".repeat(200)).kind, FailureKind::BadRequest);
     }
 }

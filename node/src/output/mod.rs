@@ -12,7 +12,7 @@ pub use key_lists::{
     objects_with_locks, objects_with_protection,
 };
 pub use keyraft::operations::status::{
-    DependencyView, REQUEST_COMMAND, ROTATE_COMMAND, RunningCeremony, domain_warnings, with_refused_keys,
+    DependencyView, REQUEST_COMMAND, ROTATE_COMMAND, RunningCeremony, with_reported_reasons,
 };
 pub(crate) use keyraft_core::escape::line as printable;
 pub use lock::{CEREMONY_IS_NEXT, LockView, ceremony_request, receiver_name};
@@ -214,6 +214,7 @@ pub(crate) mod tests {
             absent_machines: Vec::new(),
             suspended_clients: Vec::new(),
             suspended_operators: Vec::new(),
+            is_starting: false,
             other_epochs: Vec::new(),
             is_from_removed_member: false,
             removed: vec![],

@@ -1,6 +1,7 @@
 //! Runs a member: checks it, starts it, notifies systemd, and stops it after a signal or an error.
 
 pub(crate) mod client_folder; // keeps the list of members of this machine's applications up to date
+pub(crate) mod deployment; // finds out how a member is run
 pub mod event_recorder; // keeps log events for the dashboard
 pub mod http; // the port for monitoring
 pub mod supervisor; // restarts a crashed member
@@ -78,7 +79,9 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
         None => None,
     };
     let start = async {
-        let (member, files) = (config.member_config()?, Some(secrets::files_beside(&config.path)));
+        let deployment = Some(deployment::of_this_process(config));
+        let member = member::MemberConfig { deployment, ..config.member_config()? };
+        let files = Some(secrets::files_beside(&config.path));
         let started =
             Engine::start_after_check(member, formation.clone(), token, files, storage.log, storage.store);
         started.await.map_err(|error| explain_start(config, error, again))

@@ -3,8 +3,8 @@
 use crate::output::{CommandOutput, lock_text, option_text, printable, smk_summary, table};
 use crate::time_format::format_duration;
 use keyraft::operations::status::{
-    CLIENTS_NAMED_MAX, CanStop, CertificateFields, Facts, MemberRow, StatusReport, awaits_ceremony, date,
-    sync_state,
+    CLIENTS_NAMED_MAX, CallerRow, CanStop, CertificateFields, Facts, MemberRow, StatusReport, Step,
+    awaits_ceremony, date, sync_state,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::OptionValue;
@@ -16,12 +16,25 @@ pub fn show(report: &StatusReport) -> CommandOutput {
     let facts = &report.facts;
     let mut text = report.summary.clone() + &bullets(report.findings.iter().map(|finding| &finding.text));
     if report.describes_group {
+        text += &bullets(&report.notes);
+    }
+    if !report.steps.is_empty() {
+        text += "\n\nwhat to do:";
+        text.extend(report.steps.iter().map(|step| format!("\n  - {}", step_lines(step))));
+    }
+    if !report.attention.is_empty() {
+        text += "\n\nneeds attention:";
+        text.extend(
+            report.attention.iter().map(|it| format!("\n  - {}\n    {}", it.text, step_lines(&it.step))),
+        );
+    }
+    if report.describes_group {
         let clients = facts.service.clients.iter().flat_map(|client| ["\n", &client.sentence]);
         text += &format!(
-            "{}\n\n{}{}\n\n{}{}{}{}\n\n{}\n\n{}",
-            bullets(&report.notes),
+            "\n\n{}{}{}\n\n{}{}{}{}\n\n{}\n\n{}",
             facts.service.sentence,
             String::from_iter(clients),
+            caller_table(facts),
             group_summary(&facts.status),
             last_scrubs(facts),
             facts.lock.as_ref().map(lock_text).unwrap_or_default(),
@@ -45,6 +58,42 @@ pub fn show_can_stop(result: &CanStop) -> CommandOutput {
 
 fn bullets<'a>(lines: impl IntoIterator<Item = &'a String>) -> String {
     lines.into_iter().flat_map(|line| ["\n  - ", line]).collect()
+}
+
+/// The command has a line of its own, so that it can be copied.
+fn step_lines(step: &Step) -> String {
+    let event = step.event.map(|code| format!(" ({code})")).unwrap_or_default();
+    format!("{}{event}\n      {}", step.text, step.command)
+}
+
+/// A paragraph. It leaves out the operators that only look, such as this command.
+fn caller_table(Facts { callers, clock, .. }: &Facts) -> String {
+    let all = Vec::from_iter(callers.iter().filter(|row| row.kind.is_application() || row.operations > 0));
+    if all.is_empty() {
+        return String::new();
+    }
+    let cells = |row: &&CallerRow| {
+        let at = Vec::from_iter(row.connections.iter().map(|at| format!("{} at {}", at.count, at.member)));
+        vec![
+            printable(&row.name),
+            format!("{}{}", row.kind, if row.removed { ", removed" } else { "" }),
+            if row.connected { at.join(", ") } else { "none".into() },
+            row.last_seen_at.map(|at| ago(at, *clock)).unwrap_or_default(),
+            row.operations.to_string(),
+            row.errors.to_string(),
+            row.last_errors.first().map(|error| error.result.clone()).unwrap_or_default(),
+        ]
+    };
+    let header = ["CALLER", "KIND", "CONNECTIONS", "LAST CALL", "CALLS", "ERRORS", "LAST ERROR"];
+    let more = match all.len().saturating_sub(CLIENTS_NAMED_MAX) {
+        0 => String::new(),
+        more => format!("\n{more} more callers are in the output of --json"),
+    };
+    format!("\n\n{}{more}", table(&header, all.iter().take(CLIENTS_NAMED_MAX).map(cells)))
+}
+
+fn ago(at: UnixMillis, now: UnixMillis) -> String {
+    at.age(now).map_or("dated in the future".into(), |age| format!("{} ago", format_duration(age)))
 }
 
 fn group_summary(status: &GroupStatus) -> String {
@@ -73,16 +122,19 @@ fn set_or_not(set: bool) -> &'static str {
 }
 
 /// A line for the summary of the group, with a line break before it.
-fn last_scrubs(Facts { members, now, .. }: &Facts) -> String {
+fn last_scrubs(Facts { members, clock, .. }: &Facts) -> String {
     if members.iter().all(|row| row.scrub.is_none()) {
         return String::new();
     }
     let time = |row: &MemberRow| {
         let id = row.member.member;
         let Some(scrub) = &row.scrub else { return format!("{id} not known") };
-        let ago = |at: UnixMillis| format!("{} ago", format_duration(now.0.saturating_sub(at.0)));
         let running = scrub.running.as_ref().map(|at| format!(" (now at {} of {})", at.done, at.total));
-        format!("{id} {}{}", scrub.finished_at.map_or("not yet".into(), ago), running.unwrap_or_default())
+        format!(
+            "{id} {}{}",
+            scrub.finished_at.map_or("not yet".into(), |at| ago(at, *clock)),
+            running.unwrap_or_default()
+        )
     };
     format!("\nlast scrub: {}", Vec::from_iter(members.iter().map(time)).join(", "))
 }
@@ -150,6 +202,8 @@ fn token_state(row: &MemberRow) -> String {
 /// Whether it is in sync, in few words. Without a quorum, nobody can record that a silent member is not.
 fn sync_word(row: &MemberRow) -> &'static str {
     match (row.member.in_sync, &row.member.reason) {
+        _ if row.member.awaits_operator && !awaits_ceremony(&row.member) => "out of sync",
+        _ if row.starting => "starting",
         (false, Some(_)) if !awaits_ceremony(&row.member) => "out of sync",
         _ if row.is_silent() => "no answer",
         (true, _) => "in sync",

@@ -420,6 +420,10 @@ fn health_report() -> MemberHealthReport {
         cannot_hold_keys: true,
         full_disk: None,
         postponed_erasure: None,
+        is_starting: false,
+        is_refused: false,
+        deployment: None,
+        callers: None,
         join_secret: None,
     }
 }

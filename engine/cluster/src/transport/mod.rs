@@ -151,6 +151,9 @@ pub trait Handler: Send + Sync + 'static {
     /// A request was refused without a call of [`Handler::handle`], because its caller may not send it.
     fn record_forbidden(&self, _caller: &Caller, _request: &Request, _failure: &ApiError) {}
 
+    /// A caller was accepted. `is_command` is false for the connections of the module, the library and KMIP.
+    fn opened(&self, _connection: ConnectionId, _caller: &Caller, _is_command: bool) {}
+
     /// A request has arrived.
     fn observe(&self, _connection: ConnectionId, _caller: &Caller, _request: &Request) {}
 

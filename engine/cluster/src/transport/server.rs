@@ -322,6 +322,7 @@ impl Server {
         W: AsyncWrite + Unpin,
     {
         let connection = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
+        self.handler.opened(connection, &peer.caller, true);
         let (queue, frames) = mpsc::channel(limits::FRAME_QUEUE_MAX);
         let mut writing = Box::pin(monitored_stream::write(writer, frames));
         let (mut calls, last_call) = (JoinSet::new(), Mutex::new(()));

@@ -42,6 +42,8 @@ pub enum Feature {
     ClientOrigins,
     /// Members find objects by a part of their name.
     ObjectSearches,
+    /// Members list their open requests for approval and their expiring certificates without a quorum.
+    OpenItems,
 }
 
 impl Feature {
@@ -56,6 +58,7 @@ impl Feature {
             Self::SuspendedOperators | Self::ProtectedRestrictions | Self::KmipSearches => 9,
             Self::ClientOrigins => 9,
             Self::ObjectSearches => 9,
+            Self::OpenItems => 9,
         })
     }
 }

@@ -92,3 +92,16 @@ pub struct AbsentMachine {
     /// The present recovery keys whose private half it had.
     pub recovery_keys: Vec<super::Fingerprint>,
 }
+
+impl AbsentMachine {
+    /// The secrets that it knows and that are still valid, given the join secrets that members accept now.
+    pub fn valid_secrets(&self, mut accepted: impl Iterator<Item = JoinSecretCheck>) -> Vec<&'static str> {
+        let pins = self.pins.iter().map(|role| match role {
+            Role::User => "the user PIN",
+            Role::SecurityOfficer => "the security officer's PIN",
+        });
+        let join_secret =
+            accepted.any(|secret| Some(secret) == self.join_secret).then_some("the join secret");
+        pins.chain(join_secret).collect()
+    }
+}

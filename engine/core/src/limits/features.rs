@@ -52,8 +52,10 @@ pub const AUDIT_SIGNATURE_MIN_BYTES: usize = 16;
 
 // Limits of backups, of the ids after a restore, of fingerprints, and of the adoption of a token's keys.
 
-/// By how much the date of the last backup may be ahead of a clock, because clocks differ.
-pub const BACKUP_DATE_AHEAD_MAX: Duration = Duration::from_secs(600);
+/// By how much a stored date, such as that of the last backup, may be ahead of a clock, because clocks differ.
+pub const DATE_AHEAD_MAX: Duration = Duration::from_secs(600);
+/// Keys and values that are in no backup need attention once the last backup is older than this.
+pub const BACKUP_AGE_MAX: Duration = Duration::from_secs(86_400);
 /// A page of a backup ends with the record that reaches this length.
 pub const BACKUP_PAGE_BYTES: usize = 256 * 1024;
 /// One record of a backup file: an envelope, or a part of the replicated state.
@@ -79,6 +81,10 @@ pub const FIRST_REVISIONS: std::ops::Range<u64> = 1 << 46..1 << 50;
 
 // Limits of the dashboard, and of what members remember for it.
 
+/// The end of a certificate needs attention this long before.
+pub const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 86_400);
+/// For how long after its start a member that no primary has confirmed counts as starting, and not as cut off.
+pub const STARTING_MAX: Duration = Duration::from_secs(10);
 /// Log events that a member remembers.
 pub const RECENT_EVENTS_MAX: usize = 50;
 /// Clients whose operations a member counts. The one that was idle for longest is forgotten first.

@@ -255,6 +255,7 @@ mod tests {
             is_in_sync: true,
             reason: None,
             health: MemberHealth::Healthy,
+            is_starting: false,
             version: String::new(),
         }
     }
@@ -265,6 +266,8 @@ mod tests {
             summary: String::new(),
             problems: Vec::new(),
             warnings: Vec::new(),
+            attention: Vec::new(),
+            is_starting: false,
             can_change: true,
             id: "group".into(),
             label: String::new(),

@@ -2,9 +2,7 @@
 
 use crate::access::finality;
 use crate::calls::Requests;
-use crate::group::status::{
-    DependencyView, Quorum, ROTATE_COMMAND, SingleMember, domain_warnings, member_rows,
-};
+use crate::group::status::{DependencyView, Quorum, ROTATE_COMMAND, SingleMember, member_rows};
 use keyraft_client::clock::UnixMillis;
 use keyraft_client::domain::{Feature, LogIndex, MemberId, Name, Places};
 use keyraft_client::protocol::{ApiError, ClientRequest, ExpiryKind, GroupStatus, MemberHealth, typed};
@@ -57,7 +55,7 @@ impl Requests<'_> {
         };
         self.change(ClientRequest::RemoveMember(member)).await?;
 
-        let mut warnings = domain_warnings(&group);
+        let mut warnings = group.domain_warnings();
         warnings.extend(kmip_warning);
         warnings.extend(has_join_secret.then(|| {
             format!("{member} can join again with the join secret. If it may be in the wrong hands, replace that secret")

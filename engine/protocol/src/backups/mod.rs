@@ -184,13 +184,7 @@ pub struct BackupStatus {
 }
 
 impl BackupStatus {
-    /// Without a date in the future, which would hide for how long there has been no backup.
-    #[must_use]
-    pub fn as_of(self, now: UnixMillis) -> Self {
-        let ahead = |last: &UnixMillis| std::time::Duration::from_millis(last.0.saturating_sub(now.0));
-        Self {
-            last: self.last.filter(|last| ahead(last) <= keyraft_core::limits::BACKUP_DATE_AHEAD_MAX),
-            ..self
-        }
+    pub fn is_dated_in_future(self, now: UnixMillis) -> bool {
+        self.last.is_some_and(|last| last.age(now).is_none())
     }
 }

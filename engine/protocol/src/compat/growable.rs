@@ -74,7 +74,7 @@ growable! {
         16 => leader_changes, 17 => removed, 18 => feature_level
     }
     optional { 19 => has_newer_values, 20 => absent_machines, 21 => suspended_clients, 22 => other_epochs,
-        23 => is_from_removed_member, 24 => suspended_operators }
+        23 => is_from_removed_member, 24 => suspended_operators, 25 => is_starting }
     tag NO_MEMBER
 }
 
@@ -92,7 +92,8 @@ growable! {
         1 => refuses, 2 => serves, 3 => token, 4 => reached, 5 => reconcile_failures, 6 => rate, 7 => pending,
         8 => audit_problem, 9 => addresses, 10 => started, 11 => last_contacts, 12 => clock
     }
-    optional { 13 => cannot_hold_keys, 14 => join_secret, 15 => full_disk, 16 => postponed_erasure }
+    optional { 13 => cannot_hold_keys, 14 => join_secret, 15 => full_disk, 16 => postponed_erasure,
+        17 => is_starting, 18 => is_refused, 19 => deployment, 20 => callers }
     tag Some(String::new())
 }
 

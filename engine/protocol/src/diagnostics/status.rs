@@ -1,11 +1,12 @@
 //! The status of a group and of its members, and whether a member's state is that of its group. The status can gain a
 //! field: `compat/growable.rs` numbers them.
 
-use crate::{Principal, RemovedMember, SmkStatus};
+use crate::{ApprovalRow, Principal, RemovedMember, SmkStatus};
+use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    AbsentMachine, ClusterEpoch, DomainId, FeatureLevel, Generation, GroupId, HistoryDigest, KeyAlgorithm,
-    LeaveReason, LogIndex, MemberId, Name, ObjectId, Options, Position, RecoveryCopy, Release, ServingRole,
-    UnsupportedReason,
+    AbsentMachine, ClusterEpoch, DomainId, DomainTable, FeatureLevel, Generation, GroupId, HistoryDigest,
+    KeyAlgorithm, LeaveReason, LogIndex, MemberId, Name, ObjectId, Options, Position, RecoveryCopy, Release,
+    ServingRole, UnsupportedReason,
 };
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +60,39 @@ pub struct GroupStatus {
     pub is_from_removed_member: bool,
     /// The operators that wait for `operator resume`. Empty for callers that are not operators of the whole group.
     pub suspended_operators: Vec<Name>,
+    /// See [`MemberHealthReport::is_starting`](crate::MemberHealthReport::is_starting).
+    pub is_starting: bool,
+}
+
+impl GroupStatus {
+    /// Warnings about the overlap of the members' domains. Empty for a caller that may not see the domains.
+    pub fn domain_warnings(&self) -> Vec<String> {
+        let visible = self.members.iter().filter(|row| !row.domains.is_empty());
+        DomainTable(visible.map(|row| (row.member, row.domains.clone())).collect()).warnings()
+    }
+}
+
+/// What waits for a person. It is not part of the status, for which every command asks.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct OpenItems {
+    /// The oldest open requests for approval.
+    pub approvals: Vec<ApprovalRow>,
+    /// The number of all of them.
+    pub approval_count: u64,
+    /// The stored certificates that expire soon or have expired, and that no later one has replaced. The earliest first.
+    pub certificates: Vec<ExpiringObject>,
+    /// The number of all of them.
+    pub certificate_count: u64,
+}
+
+/// A certificate that is stored as an object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpiringObject {
+    pub object: ObjectId,
+    pub partition: Name,
+    pub label: String,
+    pub subject: String,
+    pub expires: UnixMillis,
 }
 
 /// A member on the other side of a restore. The order of the variants is the wire format.

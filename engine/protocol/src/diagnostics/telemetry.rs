@@ -41,6 +41,96 @@ pub struct MemberHealthReport {
     pub full_disk: Option<String>,
     /// Why it has not erased what it should have. None if nothing is overdue.
     pub postponed_erasure: Option<String>,
+    /// True from its start until a primary has confirmed its state, for at most [`keyraft_core::limits::STARTING_MAX`].
+    pub is_starting: bool,
+    /// True if `refuses` says that most other members refuse it, so that waiting does not bring it back.
+    pub is_refused: bool,
+    /// None if it does not say.
+    pub deployment: Option<Deployment>,
+    /// Who is connected to it, and who has called it lately. None if it does not say.
+    pub callers: Option<Vec<CallerReport>>,
+}
+
+/// How a member is run, so that advice can name commands that work on its machine. The paths are absolute.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deployment {
+    pub launcher: Launcher,
+    /// Its configuration file. Empty if it has none.
+    pub config: String,
+    pub socket: String,
+    /// True if systemd's timer for backups is enabled on its machine.
+    pub has_backup_timer: bool,
+}
+
+/// What starts a member. The order of the variants is the wire format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Launcher {
+    /// The program that contains it.
+    #[default]
+    Program,
+    /// A person or a script, with `keyraft serve`.
+    Shell,
+    Systemd {
+        unit: String,
+        /// True for the service manager of a user.
+        is_user_unit: bool,
+    },
+    Kubernetes {
+        pod: String,
+        namespace: Option<String>,
+    },
+    Container {
+        /// `docker` or `podman`.
+        runtime: String,
+        /// Its host name, which is its id unless somebody has chosen another.
+        id: String,
+    },
+    /// `keyraft demo`, with its directory.
+    Demo(String),
+}
+
+/// Who calls. The order of the variants is the wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CallerKind {
+    /// A client with a certificate, through the module, the library or KMIP.
+    Application,
+    /// A program at a member's socket.
+    SocketUser,
+    /// An operator with a certificate, or a holder of the join secret.
+    Operator,
+    /// The program `keyraft` at a member's socket.
+    CommandLine,
+}
+
+impl CallerKind {
+    pub fn is_application(self) -> bool {
+        matches!(self, Self::Application | Self::SocketUser)
+    }
+}
+
+impl std::fmt::Display for CallerKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Application => "application",
+            Self::SocketUser => "socket user",
+            Self::Operator => "operator",
+            Self::CommandLine => "command line",
+        })
+    }
+}
+
+/// One caller at one member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallerReport {
+    pub client: crate::Principal,
+    pub kind: CallerKind,
+    /// True for a client or an operator that the group no longer lists.
+    pub is_removed: bool,
+    /// Those that are open now, whether they are idle or not.
+    pub connections: u32,
+    /// None if the member remembers no operation of it.
+    pub activity: Option<ClientActivity>,
 }
 
 /// A member in the answer to HealthReports.

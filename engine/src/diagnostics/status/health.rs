@@ -7,9 +7,20 @@ use crate::reconciler::ReconcileFailure;
 use keyraft_core::clock::wrong_clocks;
 use keyraft_core::domain::{MemberId, ObjectId, PartialKeys};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, FailureKind, MemberHealth, MemberHealthReport, Operation, RemovedMember};
+use keyraft_protocol::{
+    Answer, Deployment, FailureKind, Launcher, MemberHealth, MemberHealthReport, Operation, RemovedMember,
+};
 use keyraft_state::{Member, SyncState};
 use std::collections::BTreeMap;
+
+/// The link with which systemd enables the timer for backups.
+const BACKUP_TIMER: &str = "/etc/systemd/system/timers.target.wants/keyraft-backup.timer";
+
+/// Setup enables the timer after it has started the member.
+fn with_backup_timer(deployment: Deployment) -> Deployment {
+    let is_unit = matches!(deployment.launcher, Launcher::Systemd { is_user_unit: false, .. });
+    Deployment { has_backup_timer: is_unit && std::path::Path::new(BACKUP_TIMER).is_symlink(), ..deployment }
+}
 
 impl Diagnostics {
     /// The reason why this member does not use keys now. None if it does.
@@ -55,6 +66,10 @@ impl Diagnostics {
             started: self.operation_log.started(),
             last_contacts,
             clock: self.cx.clock.unix(),
+            is_starting: self.serving.awaits_confirmation(),
+            is_refused: self.serving.check_not_evicted().is_err(),
+            deployment: self.deployment.clone().map(with_backup_timer),
+            callers: Some(self.operation_log.caller_reports()),
         }
     }
 

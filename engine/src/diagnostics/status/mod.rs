@@ -1,11 +1,12 @@
 //! What a member says about its group and itself, for `keyraft status` and for the metrics.
 //!
-//! A member only reports facts, from its own state and without a quorum. `engine/keyraft/src/operations/status` judges
+//! A member only reports facts, from its own state and without a quorum. `engine/keyraft/src/group/status` judges
 //! them, and explains why the caller does that.
 
 mod coverage; // which members have which objects
 mod found_objects; // their kinds and their protection
 mod health; // the health of all members, and recent operations
+mod open_items; // requests for approval, and stored certificates that expire
 
 use futures::future::join_all;
 use keyraft_core::domain::{HostPort, KeyAlgorithm, LeaveReason, MemberId, Role};
@@ -40,7 +41,11 @@ impl Diagnostics {
             health: self.health_report(),
             conflicts: self.conflicts(),
             scrub: self.scrubber.status(),
-            backup: backup_status(&state).as_of(now),
+            now,
+            backup: backup_status(&state),
+            clients_newer_than_backup: state.clients_newer_than_backup().len() as u64,
+            suspended_rules: state.approvals().rules().suspended.len() as u64,
+            open_items: self.open_items(),
             lock: lock_status(&state, now).unwrap_or_default(),
             expiries: self.known_certificates().expiries,
             partitions: partition_rows(self.cx.group, &state),
@@ -56,7 +61,8 @@ impl Diagnostics {
         let is_refused = self.processes.check_not_copy().and_then(|()| self.cx.check_own_history()).is_err();
         let voters = self.cx.consensus.voters();
         let last_reports = self.primary.last_reports();
-        let leader_changes = self.primary.leader_changes();
+        let (leader_changes, is_starting) =
+            (self.primary.leader_changes(), self.serving.awaits_confirmation());
         self.update_known_members();
         let removed = self.removed.last(limits::REMOVED_MEMBERS_MAX, |_| true);
         self.cx.state.read(|state| {
@@ -138,6 +144,7 @@ impl Diagnostics {
                 suspended_operators: state.suspended_operators().cloned().collect(),
                 other_epochs: self.other_epochs(),
                 is_from_removed_member: state.has_removed(self.cx.me),
+                is_starting,
             }
         })
     }

@@ -3,9 +3,12 @@
 use crate::command::prelude::*;
 use crate::command::report::spinner;
 use crate::engine;
-use crate::output::DependencyView;
 use crate::secret::SecretSource;
+use keyraft::operations::status::Attention;
 use keyraft_protocol::{Damage, DamagedPart, ScrubReport};
+
+/// The status waits for a primary, and then for silent members.
+const STATUS_WAIT: Duration = Duration::from_secs(4);
 
 /// Test the capabilities of the token with temporary keys, and look for problems
 #[derive(Debug, Args)]
@@ -44,7 +47,7 @@ impl Action for Check {
     }
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        // Dependencies and repaired damage are notes, and do not change the exit code.
+        // Dependencies, repaired damage and what needs attention do not change the exit code.
         if self.background {
             client.request(typed::begin_scrub(true)).await?;
             return Ok(CommandOutput::done(
@@ -52,19 +55,16 @@ impl Action for Check {
             ));
         }
         let report = if self.deep { Some(scrub(client, global.json).await?) } else { None };
-        let ask = async {
-            let group = client.status().await.ok()?;
-            Some((client.dependencies(&group).await.ok()?, group.members))
-        };
-        // A copy of a member refuses this until the deadline, and its finding must still be shown.
-        let notes = async { Ok(tokio::time::timeout(limits::ATTEMPT, ask).await.ok().flatten()) };
-        let (mut lines, notes) = tokio::try_join!(client.request(typed::check()), notes)?;
+        // The findings must be shown even if the status fails.
+        let status = tokio::time::timeout(STATUS_WAIT, client.status_report(global.invocation()));
+        let status = async { Ok(status.await.ok().and_then(Result::ok)) };
+        let (mut lines, status) = tokio::try_join!(client.request(typed::check()), status)?;
         let interruption = report.as_ref().and_then(|report| report.interrupted.as_ref());
         lines.extend(interruption.map(|why| format!("not everything was verified: {why}")));
         let mut view = show_findings(&lines);
-        if let Some((dependencies, members)) = notes {
-            let is_in_sync = |id| members.iter().any(|row| row.member == id && row.in_sync);
-            view = view.with_dependencies(&DependencyView::new(&dependencies, is_in_sync));
+        if let Some(status) = status {
+            let warnings = Vec::from_iter(status.attention.iter().map(Attention::sentence));
+            view = view.with_dependencies(&status.facts.dependencies).with_warnings(&warnings);
         }
         if let Some(report) = &report {
             view.text = format!("{}\n{}", scrub_report(report), view.text);

@@ -39,7 +39,7 @@ impl Action for Drill {
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let before = client.status().await?;
         if !self.force {
-            check_healthy(&client.status_report().await?)?;
+            check_healthy(&client.status_report(Default::default()).await?)?;
         }
         let rules =
             client.request_if_allowed(&before, typed::approval_rules()).await?.unwrap_or_default().active;

@@ -36,7 +36,7 @@ impl Action for Status {
     }
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        let report = client.status_report().await?;
+        let report = client.status_report(global.invocation()).await?;
         let mut view = show(&report);
         if self.keys {
             for row in client.partition_rows().await? {
@@ -53,6 +53,9 @@ impl Action for Status {
         let ask_another = "this member serves nothing: ask another one about the group";
         let problem = match status_exit(report.verdict) {
             Exit::Done => None,
+            exit if report.starting => {
+                Some(CommandError::new(exit, "this member is starting", "ask again in a few seconds"))
+            }
             // The others may be well.
             Exit::Down if is_in_conflict => Some(CommandError::new(Exit::Down, ask_another, "")),
             exit => Some(CommandError::new(exit, exit.meaning(), "")),
@@ -72,8 +75,11 @@ async fn watch(global: &Global, interval: Duration) -> Result<()> {
     let mut out = std::io::stdout();
     loop {
         // A new connection shows at once that the member has stopped. A request would be retried until the deadline.
-        let result =
-            async { status_view(Requests::new(&global.connect().await?, global.deadline())).await }.await;
+        let result: Result<_> = async {
+            let member = global.connect().await?;
+            Ok(show(&Requests::new(&member, global.deadline()).status_report(global.invocation()).await?))
+        }
+        .await;
         let mut view = match result {
             Ok(view) => view,
             // Waiting does not help with these.
@@ -98,7 +104,7 @@ async fn watch(global: &Global, interval: Duration) -> Result<()> {
 }
 
 pub async fn status_view(client: Requests<'_>) -> Result<CommandOutput> {
-    Ok(show(&client.status_report().await?))
+    Ok(show(&client.status_report(Default::default()).await?))
 }
 
 pub(crate) fn status_exit(verdict: Verdict) -> Exit {

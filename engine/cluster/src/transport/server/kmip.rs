@@ -166,6 +166,7 @@ impl Server {
         };
         drop(unidentified);
         let Some((mut stream, connection, slot)) = opened else { return };
+        self.handler.opened(connection.id, &connection.caller, false);
         let stopped = async {
             shutdown.cancelled().await;
             sleep(limits::CLOSE_GRACE).await;

@@ -34,6 +34,7 @@ pub(super) async fn serve(server: Arc<Server>, socket: io::Result<SlotSocket>, p
         Err(error) => return debug!(%error, "an application's connection failed"),
     };
     let connection = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
+    server.handler.opened(connection, &peer.caller, false);
     let (peer, connections) = (Arc::new(peer), &server.connection_table);
     let (closing, closed) = (server.shutdown.child_token(), CancellationToken::new());
     let close_guard = CloseGuard(socket.clone(), closed.clone());
@@ -60,6 +61,7 @@ pub(super) async fn serve(server: Arc<Server>, socket: io::Result<SlotSocket>, p
     let name = format!("slot-{}", connection.0);
     if let Err(error) = std::thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn(serve_calls) {
         connections.remove(connection);
+        server.handler.closed(connection);
         return warn!(
             code = Event::ThreadNotStarted.code(), %error,
             "an application was refused: the operating system starts no thread"

@@ -313,6 +313,16 @@ impl Principal {
         Self(format!("operator:{name}"))
     }
 
+    /// The operator, if this is the name of one with a certificate.
+    pub fn operator_name(&self) -> Option<&str> {
+        self.0.strip_prefix("operator:")
+    }
+
+    /// True for a user of the member's socket.
+    pub fn is_user(&self) -> bool {
+        self.0.starts_with("uid:")
+    }
+
     /// Reads a client's name as an operator writes it: `uid:N`, `client:NAME` or `NAME`.
     pub fn parse_client(text: &str) -> Option<Self> {
         match text.strip_prefix("uid:") {

@@ -1,5 +1,6 @@
 //! What the report states without judging it. Other commands show some of the same parts. Pure.
 
+use super::callers::{CallerRow, caller_rows, callers_at};
 use super::dependencies::{DependencyView, Dependent, SingleMember, Vacancy};
 use super::gather::{Answers, Details};
 use super::members::{MemberRow, ScrubFields, member_rows, names};
@@ -7,21 +8,19 @@ use super::service::Service;
 use data_encoding::BASE64;
 use keyraft_client::clock::UnixMillis;
 use keyraft_client::domain::{
-    AbsentMachine, AutoRecovery, Generation, MemberId, Name, OPTIONS, OptionValue, Options, RecoveryCopy,
+    AbsentMachine, AutoRecovery, Generation, MemberId, Name, OPTIONS, OptionValue, Options, Principal,
+    RecoveryCopy,
 };
 use keyraft_client::escape::line as printable;
 use keyraft_client::fields;
+use keyraft_client::limits::EXPIRY_WARNING;
 use keyraft_client::protocol::{
-    BackupStatus, CeremonyStatus, Expiry, ExpiryKind, GenerationStatus, GroupStatus, KeyCounts, LockStatus,
-    SmkStatus,
+    ApprovalRow, BackupStatus, CeremonyStatus, ExpiringObject, Expiry, ExpiryKind, GenerationStatus,
+    GroupStatus, KeyCounts, LockStatus, SmkStatus,
 };
 use keyraft_client::time_format::{format_duration, format_utc};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-/// `status` announces the end of a certificate this long before, like the alert KeyraftCertificateExpires.
-const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 86_400);
 
 /// How many of the certificates of clients the status names. A group can have thousands.
 pub const CLIENTS_NAMED_MAX: usize = 20;
@@ -33,7 +32,8 @@ fields! {
         details: &Details,
         members: Vec<MemberRow>,
         service: Service,
-        now: UnixMillis
+        now: UnixMillis,
+        clock: UnixMillis
     ) {
         answered_by: String = status.answered_by.to_string(),
         group: String = status.group.to_string(),
@@ -56,13 +56,23 @@ fields! {
         smk: SmkFields = SmkFields::new(&status.smk),
         lock: Option<LockFields> = details.lock.as_ref().map(LockFields::new),
         #[serde(skip_serializing_if = "Option::is_none")]
-        backup: Option<LastBackup> = details.backup.map(|it| LastBackup::of(it, status.has_newer_values, now)),
+        backup: Option<LastBackup> = details.backup.map(|it| LastBackup::of(it, status.has_newer_values, clock)),
         certificates: Vec<CertificateFields> = details
             .certificates
             .iter()
             .flat_map(|all| all.expiries.iter().map(|expiry| CertificateFields::new(expiry, all.now)))
             .collect(),
         absent_machines: Vec<AbsentMachineFields> = status.absent_machines.iter().map(AbsentMachineFields::new).collect(),
+        revocations: Vec<OpenRevocation> =
+            status.absent_machines.iter().filter(|it| !it.lacks.is_empty()).map(OpenRevocation::new).collect(),
+        approvals: Vec<OpenApproval> = details.open_items.approvals.iter().map(OpenApproval::new).collect(),
+        approval_count: u64 = details.open_items.approval_count,
+        stored_certificates: Vec<StoredCertificateFields> =
+            details.open_items.certificates.iter().map(StoredCertificateFields::new).collect(),
+        callers: Vec<CallerRow> = caller_rows(&members),
+        /// The members that have not said who calls them.
+        callers_unknown: Vec<String> =
+            names(members.iter().filter(|row| callers_at(row).is_none()).map(|row| row.member.member)),
         suspended_clients: Vec<String> = names(&status.suspended_clients),
         suspended_operators: Vec<Name> = status.suspended_operators.clone(),
         #[serde(flatten)]
@@ -77,6 +87,9 @@ fields! {
         status: GroupStatus = status.clone(),
         #[serde(skip)]
         now: UnixMillis = now,
+        /// The answering member's clock. Stored dates are compared with it, as in that member's metrics.
+        #[serde(skip)]
+        clock: UnixMillis = clock,
     }
 }
 
@@ -88,7 +101,9 @@ impl Facts {
             row.scrub = scrub.and_then(|(_, scrub)| scrub.as_ref()).map(ScrubFields::new);
         }
         let service = Service::new(group, reports.as_deref(), &details.addresses, &details.callers);
-        Self::new(group, details, members, service, now)
+        let own = members.iter().find(|row| row.member.member == group.answered_by);
+        let clock = own.and_then(|row| row.report.as_ref()).map_or(now, |report| report.clock);
+        Self::new(group, details, members, service, now, clock)
     }
 }
 
@@ -110,6 +125,36 @@ fields! {
         name: String = machine.name.clone(),
         removed: bool = machine.is_removed,
         lacks: Vec<String> = machine.lacks.iter().map(ToString::to_string).collect(),
+    }
+    /// The revocations that are not final because of one member.
+    pub struct OpenRevocation(machine: &AbsentMachine) {
+        member: String = machine.member.to_string(),
+        name: String = machine.name.clone(),
+        removed: bool = machine.is_removed,
+        lacks: Vec<String> = names(&machine.lacks),
+    }
+    pub struct OpenApproval(row: &ApprovalRow) {
+        request: u64 = row.status.request.id.0,
+        what: String = what_is_requested(row),
+        requester: String = row.status.request.requester.to_string(),
+        approved_by: Vec<String> = names(row.status.approvers()),
+        /// Of the rule that lacks the most.
+        approvals: usize = progress(row).0,
+        required: usize = progress(row).1,
+        approved: bool = row.status.is_approved(),
+        expires: String = format_utc(row.status.request.expires),
+        #[serde(skip)]
+        expires_at: UnixMillis = row.status.request.expires,
+        /// True if a machine that wants to join has opened it.
+        #[serde(skip)]
+        is_by_peer: bool = row.status.request.requester == Principal::join_secret(),
+    }
+    pub struct StoredCertificateFields(found: &ExpiringObject) {
+        object: u64 = found.object.0,
+        partition: Name = found.partition.clone(),
+        label: String = found.label.clone(),
+        subject: String = found.subject.clone(),
+        expires: String = format_utc(found.expires),
     }
     pub struct SmkFields(status: &SmkStatus) {
         replication: String = status.replication.to_string(),
@@ -152,6 +197,24 @@ fields! {
         was_unlocked: u64 = keys.was_unlocked,
         unlocked: u64 = keys.unlocked,
     }
+}
+
+/// The first steps of a request, and the labels of its objects. `approval show` has all that an approver needs.
+fn what_is_requested(row: &ApprovalRow) -> String {
+    const STEPS_NAMED_MAX: usize = 2;
+    let steps = &row.status.request.steps;
+    let mut what = names(steps.iter().take(STEPS_NAMED_MAX).map(|step| &step.action)).join("; ");
+    if let more @ 1.. = steps.len().saturating_sub(STEPS_NAMED_MAX) {
+        what += &format!("; and {more} more");
+    }
+    let mut labels = Vec::from_iter(row.objects.iter().map(|(.., label)| format!("'{label}'")));
+    labels.dedup();
+    printable(&if labels.is_empty() { what } else { format!("{what} ({})", labels.join(", ")) })
+}
+
+fn progress(row: &ApprovalRow) -> (usize, usize) {
+    let rules = row.status.rules.iter().map(|it| (it.approved_by.len(), usize::from(it.rule.required)));
+    rules.max_by_key(|(given, required)| required.saturating_sub(*given)).unwrap_or_default()
 }
 
 impl LockFields {
@@ -201,12 +264,18 @@ impl OptionField {
 }
 
 fields! {
-    pub struct LastBackup(status: BackupStatus, has_newer_values: bool, age: Option<u64>, sentence: String) {
+    pub struct LastBackup(status: BackupStatus, has_newer_values: bool, age: Option<u64>, newer: String, sentence: String) {
         recovery_key: bool = status.has_recovery_key,
         created: Option<String> = status.last.map(format_utc),
         age_seconds: Option<u64> = age.map(|age| age / 1000),
+        dated_in_future: bool = status.last.is_some() && age.is_none(),
         newer_keys: u64 = status.newer_keys,
         newer_values: bool = has_newer_values,
+        #[serde(skip)]
+        age: Option<String> = age.map(format_duration),
+        /// What it lacks, as the subject of a sentence. None if it has everything.
+        #[serde(skip)]
+        newer: Option<String> = (status.newer_keys > 0 || has_newer_values).then_some(newer),
         #[serde(skip)]
         sentence: String = sentence,
     }
@@ -215,7 +284,7 @@ fields! {
 impl LastBackup {
     fn of(status: BackupStatus, has_newer_values: bool, now: UnixMillis) -> Self {
         // The member that created it may have a faster clock.
-        let age = status.as_of(now).last.map(|last| now.0.saturating_sub(last.0));
+        let age = status.last.and_then(|last| last.age(now));
         let keys = match (status.newer_keys, has_newer_values) {
             (0, true) => "some values or data objects are".into(),
             (1, true) => "1 key and some values or data objects are".into(),
@@ -231,7 +300,7 @@ impl LastBackup {
             None if status.has_recovery_key => format!("last backup: never; {keys} in no backup"),
             None => "last backup: never, because the group has no recovery key".into(),
         };
-        Self::new(status, has_newer_values, age, text)
+        Self::new(status, has_newer_values, age, keys, text)
     }
 }
 
@@ -243,7 +312,7 @@ fields! {
         expires: String = format_utc(expiry.at),
         /// Negative from the moment of its end.
         days_left: Option<i64> = (i128::from(expiry.at.0) - i128::from(now.0)).div_euclid(DAY_MS.into()).try_into().ok(),
-        warning: Option<String> = expiry_warning(expiry, now),
+        warning: Option<String> = expiry_problem(expiry, now).map(|(what, remedy)| format!("{what}: {remedy}")),
         #[serde(skip)]
         expiry: Expiry = expiry.clone(),
         #[serde(skip)]
@@ -252,6 +321,12 @@ fields! {
 }
 
 impl CertificateFields {
+    /// True if clients refuse a KMIP port because of it.
+    pub(super) fn stops_port(&self) -> bool {
+        self.has_expired
+            && (self.expiry.kind.member().is_some() || self.expiry.kind == ExpiryKind::KmipAuthority)
+    }
+
     /// True for the kinds that grow with the number of clients.
     pub fn is_of_client(&self) -> bool {
         matches!(self.expiry.kind, ExpiryKind::Client | ExpiryKind::Overlap | ExpiryKind::OverlapUnused)
@@ -262,31 +337,44 @@ pub fn date(at: UnixMillis) -> String {
     format_utc(at).split('T').next().unwrap_or_default().into()
 }
 
-/// What a person has to do, once the end is near.
-fn expiry_warning(Expiry { kind, name, at }: &Expiry, now: UnixMillis) -> Option<String> {
-    let when = match at.0.checked_sub(now.0) {
-        None => format!("expired on {}", date(*at)),
+/// None unless the end is near.
+pub(super) fn when_ending(at: UnixMillis, now: UnixMillis) -> Option<String> {
+    Some(match at.0.checked_sub(now.0) {
+        None => format!("expired on {}", date(at)),
         Some(left) if u128::from(left) > EXPIRY_WARNING.as_millis() => return None,
-        Some(..=DAY_MS) => format!("expires within a day ({})", format_utc(*at)),
-        Some(left) => format!("expires in {} days ({})", left.div_ceil(DAY_MS), date(*at)),
-    };
-    let name = printable(name);
+        Some(..=DAY_MS) => format!("expires within a day ({})", format_utc(at)),
+        Some(left) => format!("expires in {} days ({})", left.div_ceil(DAY_MS), date(at)),
+    })
+}
+
+/// What ends, and what a person has to do, once the end is near.
+pub(super) fn expiry_problem(
+    Expiry { kind, name, at }: &Expiry,
+    now: UnixMillis,
+) -> Option<(String, String)> {
+    let (when, name) = (when_ending(*at, now)?, printable(name));
+    let renew = format!("run 'keyraft client renew {name} --out DIR'");
     Some(match kind {
-        ExpiryKind::KmipAuthority => format!("the KMIP CA {when}: replace it with 'keyraft kmip-ca create'"),
-        ExpiryKind::KmipPort(member) => {
-            format!("the KMIP certificate of {member} {when}, and was not renewed: run 'keyraft check' there")
+        ExpiryKind::KmipAuthority => {
+            (format!("the KMIP CA {when}"), "replace it with 'keyraft kmip-ca create'".into())
         }
-        ExpiryKind::KmipOwn(member) => format!(
-            "the KMIP certificate '{name}' of {member} {when}: replace it in the file of member.kmip_certificate, \
-             without a restart"
+        ExpiryKind::KmipPort(member) => (
+            format!("the KMIP certificate of {member} {when}, and was not renewed"),
+            "run 'keyraft check' there".into(),
         ),
-        ExpiryKind::Client => format!(
-            "the certificate of the client {name} {when}: run 'keyraft client renew {name} --out DIR', and install \
-             the new one"
+        ExpiryKind::KmipOwn(member) => (
+            format!("the KMIP certificate '{name}' of {member} {when}"),
+            "replace it in the file of member.kmip_certificate, without a restart".into(),
         ),
-        ExpiryKind::OverlapUnused => format!(
-            "the old certificate of the client {name} {when}, and the client has not used its new one: install \
-             that, or run 'keyraft client renew {name} --out DIR'"
+        ExpiryKind::Client => (
+            format!("the certificate of the client {name} {when}"),
+            format!("{renew}, and install the new one"),
+        ),
+        ExpiryKind::OverlapUnused => (
+            format!(
+                "the old certificate of the client {name} {when}, and the client has not used its new one"
+            ),
+            format!("install that, or {renew}"),
         ),
         ExpiryKind::Overlap => return None,
     })

@@ -1,13 +1,13 @@
 //! Asks a member for everything that the report needs. None of it needs a quorum.
 
-use super::members::with_refused_keys;
+use super::members::with_reported_reasons;
 use crate::calls::{Requests, try_join};
 use keyraft_client::domain::{ApprovalRules, CeremonyPurpose, Feature, MemberId, Places, VirtualAddress};
 use keyraft_client::limits;
 use keyraft_client::protocol::typed;
 use keyraft_client::protocol::{
     ApiError, BackupStatus, Callers, CertificateReport, Dependencies, DependentApplication, FailedLookup,
-    FailureKind, GroupStatus, LockStatus, MemberHealth, ScrubStatus, Standing,
+    FailureKind, GroupStatus, LockStatus, MemberHealth, OpenItems, ScrubStatus, Standing,
 };
 
 /// What a member has answered.
@@ -43,6 +43,7 @@ pub struct Details {
     pub addresses: Vec<VirtualAddress>,
     pub backup: Option<BackupStatus>,
     pub approval_rules: ApprovalRules,
+    pub open_items: OpenItems,
     pub certificates: Option<CertificateReport>,
     /// None for an ordinary group.
     pub lock: Option<LockStatus>,
@@ -79,7 +80,7 @@ impl Requests<'_> {
         let details = async { Ok(Box::pin(self.details(&group)).await.unwrap_or_else(Details::missing)) };
         // At the same time, because each waits for silent members.
         let ((reports, refusal), details) = try_join(reports, details).await?;
-        let group = with_refused_keys(group, reports.as_deref().unwrap_or_default());
+        let group = with_reported_reasons(group, reports.as_deref().unwrap_or_default());
         Ok(Answers { group, reports, refusal, details })
     }
 
@@ -138,6 +139,7 @@ impl Requests<'_> {
                 .request_if_allowed(group, typed::approval_rules())
                 .await?
                 .unwrap_or_default(),
+            open_items: self.request_if_allowed(group, typed::open_items()).await?.unwrap_or_default(),
             ..Details::default()
         };
         let ((certificates, lock), (failed_lookups, scrubs)) = try_join(

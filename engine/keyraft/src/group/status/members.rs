@@ -1,14 +1,14 @@
 //! Each member with its health, their quorum, and the findings that can be about them.
 
 use keyraft_client::clock::UnixMillis;
-use keyraft_client::domain::{DomainTable, IsolatedService, LeaveReason, MemberId, conflict_advice};
+use keyraft_client::domain::{IsolatedService, LeaveReason, MemberId, conflict_advice};
 use keyraft_client::escape::line as printable;
 use keyraft_client::events::Event;
-use keyraft_client::fields;
 use keyraft_client::protocol::{
-    GroupStatus, MemberHealth, MemberHealthReport, MemberStatus, ScrubStatus, TokenHealth,
+    GroupStatus, Launcher, MemberHealth, MemberHealthReport, MemberStatus, ScrubStatus, TokenHealth,
 };
 use keyraft_client::time_format::{format_duration, format_utc};
+use keyraft_client::{fields, limits};
 use serde::Serialize;
 
 fields! {
@@ -55,6 +55,9 @@ fields! {
         pending: Option<u64> = report.map(|report| report.pending),
         reconcile_failures: Option<u64> = report.map(|report| report.reconcile_failures),
         started: Option<String> = report.map(|report| format_utc(report.started)),
+        starting: bool = is_starting(status, member, health),
+        launcher: Option<&'static str> = report.and_then(|report| Some(launcher_name(&report.deployment.as_ref()?.launcher))),
+        socket: Option<String> = report.and_then(|report| Some(report.deployment.as_ref()?.socket.clone())),
         /// Since the primary's last contact with it. 0 if it has just answered.
         last_contact_ms: Option<u64> = last_contact_ms,
         scrub: Option<ScrubFields> = None,
@@ -83,6 +86,34 @@ fields! {
         example: Option<String> = scrub.example.as_ref().map(ToString::to_string),
     }
     pub struct ScrubPosition { done: u64, total: u64 }
+}
+
+/// A member also counts as starting while the group still has the reason for which it left before its start.
+fn is_starting(status: &GroupStatus, member: &MemberStatus, health: Option<&MemberHealth>) -> bool {
+    let is_answering = member.member == status.answered_by;
+    let Some((since, report)) = health.and_then(|health| Some((health.since, health.report.as_ref()?)))
+    else {
+        return is_answering && status.is_starting;
+    };
+    let is_new =
+        u128::from(report.clock.0.saturating_sub(report.started.0)) < limits::STARTING_MAX.as_millis();
+    let is_returning = is_new && was_away(member) && (is_answering || since <= report.started);
+    is_answering && status.is_starting || report.is_starting || is_returning && !report.is_refused
+}
+
+fn was_away(member: &MemberStatus) -> bool {
+    !member.in_sync && matches!(member.reason, Some(LeaveReason::Unreachable | LeaveReason::Stopped))
+}
+
+fn launcher_name(launcher: &Launcher) -> &'static str {
+    match launcher {
+        Launcher::Program => "program",
+        Launcher::Shell => "shell",
+        Launcher::Systemd { .. } => "systemd",
+        Launcher::Kubernetes { .. } => "kubernetes",
+        Launcher::Container { .. } => "container",
+        Launcher::Demo(_) => "demo",
+    }
 }
 
 pub fn member_rows(
@@ -135,15 +166,20 @@ impl MemberRow {
         }
         let is_silent = self.is_silent();
         if !self.member.in_sync && self.member.reason.is_none() && is_silent {
-            return found(
-                Cause::NoAnswer,
-                format!(
-                    "{named} has joined, but does not answer yet: start it on its machine with 'keyraft serve'"
-                ),
-            );
+            return found(Cause::NoAnswer, format!("{named} has joined, but does not answer yet"));
+        }
+        if let Some(why) =
+            report.filter(|report| report.is_refused).and_then(|report| report.refuses.as_ref())
+        {
+            return found(Cause::Refusal, format!("{named} refuses key operations: {}", printable(why)));
+        }
+        let recovers_alone = !self.member.awaits_operator && !awaits_ceremony(&self.member);
+        if self.starting && recovers_alone && (!self.member.in_sync || self.refuses.is_some()) {
+            return found(Cause::Starting, format!("{named} is starting"));
         }
         if !self.member.in_sync {
-            let has_left = self.member.reason.is_some() && !awaits_ceremony(&self.member);
+            let has_reason = self.member.reason.is_some() || self.member.awaits_operator;
+            let has_left = has_reason && !awaits_ceremony(&self.member);
             let cause = if has_left { Cause::LeftInSync } else { Cause::NotYetInSync };
             return found(cause, format!("{named} is {}{since}", printable(&sync_state(&self.member))));
         }
@@ -184,14 +220,16 @@ impl MemberRow {
     }
 }
 
-/// Adds the reason of the members that will not catch up because their tokens refuse keys. Only they know it.
-pub fn with_refused_keys(mut status: GroupStatus, reports: &[MemberHealth]) -> GroupStatus {
+/// Corrects why members are out of sync by what they have just said. Only they know that their tokens refuse keys. And the
+/// log keeps calling a member unreachable that is back, and only waits for an operator.
+pub fn with_reported_reasons(mut status: GroupStatus, reports: &[MemberHealth]) -> GroupStatus {
     for member in status.members.iter_mut().filter(|member| !member.in_sync) {
         let health = reports.iter().find(|health| health.member == member.member);
-        let report =
-            health.and_then(|health| health.report.as_ref()).filter(|report| report.cannot_hold_keys);
-        if let Some(why) = report.and_then(|report| report.refuses.as_ref()) {
+        let Some(report) = health.and_then(|health| health.report.as_ref()) else { continue };
+        if let Some(why) = report.refuses.as_ref().filter(|_| report.cannot_hold_keys) {
             member.reason = Some(LeaveReason::TokenFailed(why.clone()));
+        } else if member.awaits_operator && was_away(member) {
+            member.reason = None;
         }
     }
     status
@@ -204,7 +242,9 @@ pub fn awaits_ceremony(member: &MemberStatus) -> bool {
 
 /// Why a member is out of sync. The log has a missing ceremony as a failure of the token, which it is not.
 fn leave_reason(member: &MemberStatus) -> Option<String> {
-    let reason = member.reason.as_ref()?;
+    let Some(reason) = &member.reason else {
+        return member.awaits_operator.then(|| "waits for readmission".into());
+    };
     Some(if awaits_ceremony(member) { "waits for a ceremony".into() } else { reason.to_string() })
 }
 
@@ -219,6 +259,7 @@ pub fn sync_state(member: &MemberStatus) -> String {
         (_, true) => "in sync".into(),
         _ if awaits_ceremony(member) => format!("waiting for a ceremony{hint}"),
         (Some(reason), false) => format!("out of sync: {reason}{hint}"),
+        (None, false) if member.awaits_operator => format!("out of sync, but answers again{hint}"),
         (None, false) => "catching up".into(),
     }
 }
@@ -229,12 +270,6 @@ pub fn role(status: &GroupStatus, member: &MemberStatus) -> &'static str {
         (false, true) => "voter",
         (false, false) => "learner",
     }
-}
-
-/// Warnings about the overlap of the members' domains. Empty for a caller that may not see the domains.
-pub fn domain_warnings(status: &GroupStatus) -> Vec<String> {
-    let visible = status.members.iter().filter(|row| !row.domains.is_empty());
-    DomainTable(visible.map(|row| (row.member, row.domains.clone())).collect()).warnings()
 }
 
 /// Whether keys can be changed, and how many more voters may be lost.
@@ -333,6 +368,7 @@ pub enum Cause {
     TokenFailed,
     LeftInSync,
     NotYetInSync,
+    Starting,
     NoAnswer,
     Refusal,
     NotReconciled,
@@ -356,6 +392,15 @@ pub enum Cause {
 impl Cause {
     pub fn finding(self, member: impl Into<Option<MemberId>>, text: String) -> Finding {
         Finding { cause: self, member: member.into(), text }
+    }
+
+    /// True if it does not depend on the state of the answering member, or on whom that has reached so far.
+    pub(super) fn holds_during_start(&self) -> bool {
+        use Cause as C;
+        matches!(
+            self,
+            C::Conflict | C::TokenFailed | C::FailedLookup | C::Audit | C::FullDisk | C::Clock | C::Damage
+        )
     }
 
     /// The event with which members log it, if they have exactly one for it.

@@ -19,10 +19,11 @@
 //!
 //! # What a verdict means
 //!
-//! A *finding* needs a person now, and any finding makes the group `DEGRADED`, or `DOWN` if no key can be used. A *note*
-//! announces what will need a person, and does not change the verdict. Without findings the group is `OK` only if it
-//! also survives the loss of any one member. That covers the quorum, the keys and mechanisms that only some tokens have,
-//! and the applications that know only one member. Otherwise the verdict is `OK, no redundancy`.
+//! A *finding* needs a person now, and any finding makes the group `DEGRADED`, or `DOWN` if no key can be used. An item of
+//! *attention* needs a person although the group works. It shows in the first line, but not in the verdict, for which
+//! scripts wait. A *note* is only a remark. Without findings the group is `OK` only if it also survives the loss of any
+//! one member. That covers the quorum, the keys and mechanisms that only some tokens have, and the applications that know
+//! only one member. Otherwise the verdict is `OK, no redundancy`.
 //!
 //! A member's own state says only what was true when it last heard of a primary. So `OK` also needs the member's
 //! *standing*: a primary with a quorum has just confirmed that the member has applied all changes, and no others. For the
@@ -30,28 +31,36 @@
 //! it has left the in-sync set.
 //!
 //! At a copy of a member, at a removed member and at a member whose history conflicts with the group's, the state is not
-//! the group's. The report then says only that, because all other findings would follow from it.
+//! the group's. The report then says only that, because all other findings would follow from it. A member that is
+//! starting has the state from before its start, so only what the members have just said about themselves counts.
 //!
 //! # Adding a fact
 //!
 //! If the members do not send it yet, ask for it in `gather.rs`. One line in [`Facts`] puts it into the JSON. If it needs
-//! a person, a rule in `problems.rs` makes it a finding or a note, which the text, the JSON, the library, its events and
-//! the dashboard all show without further code.
+//! a person, a rule in `problems.rs` or `attention.rs` makes it a finding or an item, which the text, the JSON, the
+//! library and the dashboard all show without further code. The command of its step comes from [`Installation`].
 //!
 //! A metric is one row in `engine/src/telemetry/status.rs`. Add the fact and its metric to the comparison in
 //! `node/src/status/tests/agreement.rs`.
 
+mod attention; // what needs a person although the group works
+mod callers; // who is connected, and who has called lately
 mod dependencies; // the keys and applications that depend on some of the members
 mod facts; // what the report states without judging it
 pub mod gather; // asks a member
+mod installation; // commands that fit the caller and the members
 mod members; // each member with its health, their quorum, and findings
-mod problems; // the rules for findings, notes and steps
+mod problems; // the rules for findings and notes
 mod report; // the verdict, and whether a member can stop
 mod service; // which members, addresses and sites serve
+mod steps; // what to do about findings
 
+pub use attention::{Attention, AttentionKind};
+pub use callers::{CallerConnections, CallerError, CallerRow};
 pub use dependencies::*;
 pub use facts::*;
+pub use installation::{DEFAULT_CONFIG, Installation, Invocation};
 pub use members::*;
-pub use problems::{REQUEST_COMMAND, ROTATE_COMMAND, Step};
 pub use report::*;
 pub use service::*;
+pub use steps::{REQUEST_COMMAND, ROTATE_COMMAND, Step};

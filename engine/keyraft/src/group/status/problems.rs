@@ -1,39 +1,34 @@
-//! The rules that turn facts into findings and notes, and the steps that help with them. Pure.
+//! The rules that turn facts into findings and notes. Pure.
 
 use super::dependencies::{SingleMember, Vacancy};
-use super::facts::{CLIENTS_NAMED_MAX, Facts, LockFields};
+use super::facts::{Facts, LockFields};
 use super::gather::Details;
-use super::members::{Cause, Finding, MemberRow, Quorum, awaits_ceremony, domain_warnings, named, names};
+use super::installation::Installation;
+use super::members::{Cause, Finding, MemberRow, Quorum, awaits_ceremony, named, names};
 use keyraft_client::clock::wrong_clocks;
-use keyraft_client::domain::{AbsentMachine, IsolatedService, LeaveReason, MemberId, Role, listed};
+use keyraft_client::domain::{AbsentMachine, IsolatedService, LeaveReason, MemberId};
 use keyraft_client::escape::line as printable;
-use keyraft_client::events::{Event, describe_leader_changes};
-use keyraft_client::limits::{LEADER_CHANGES_MANY, SUSPENDED_NAMED_MAX};
-use keyraft_client::protocol::{ExpiryKind, FailedLookup, GroupStatus, OtherEpoch, Standing};
+use keyraft_client::protocol::{FailedLookup, GroupStatus, OtherEpoch, Standing};
 use keyraft_client::time_format::format_utc;
-use serde::Serialize;
-
-/// The command that replaces the locked SMK.
-pub const ROTATE_COMMAND: &str = "keyraft ceremony request --rotate --out REQUEST";
-
-/// The command that begins a ceremony for the members that wait for one.
-pub const REQUEST_COMMAND: &str = "keyraft ceremony request --out REQUEST";
 
 /// The findings of a member whose state is the group's, and the notes. Each list has the most urgent first.
-pub(super) fn findings_and_notes(facts: &Facts, details: &Details) -> (Vec<Finding>, Vec<String>) {
+pub(super) fn findings_and_notes(
+    facts: &Facts,
+    details: &Details,
+    installation: &Installation,
+) -> (Vec<Finding>, Vec<String>) {
     let Facts { status, members: rows, dependencies, .. } = facts;
-    let (expired, certificate_notes) = certificates(facts, details);
     let (damage, scrub_notes) = scrubs(rows);
-    let (not_final, machine_notes) = machines(status, rows);
 
     let mut findings = Vec::from_iter(no_primary(status, rows));
-    findings.extend(member_findings(rows, details));
+    findings.extend(member_findings(rows, details, installation));
     findings.extend(health_findings(rows));
     findings.extend(details.standing.iter().flat_map(|standing| standing_findings(status, standing)));
-    findings.extend([damage, not_final].concat().into_iter().chain(former_members(status)));
-    let due = facts.lock.iter().flat_map(|lock| &lock.due).map(|step| printable(step));
+    findings.extend(damage.into_iter().chain(removed_machines(status)).chain(former_members(status)));
+    let locks = facts.lock.iter().filter(|lock| !is_due_only_for_refused(lock, rows));
+    let due = locks.flat_map(|lock| &lock.due).map(|step| printable(step));
     findings.extend(due.map(|step| Cause::Ceremony(step.clone()).finding(None, step)));
-    findings.extend([expired, dependencies.problems(status.smk.is_rotating())].concat());
+    findings.extend(expired_certificates(facts).chain(dependencies.problems(status.smk.is_rotating())));
     let unheld = facts.service.addresses.iter().filter(|row| row.holders.is_empty());
     findings.extend(unheld.map(|row| Cause::UnheldAddress(row.address.ip).finding(None, row.sentence())));
 
@@ -41,16 +36,33 @@ pub(super) fn findings_and_notes(facts: &Facts, details: &Details) -> (Vec<Findi
     notes.extend(member_notes(status, rows));
     notes.extend(facts.single_member_host_configs.iter().map(SingleMember::warning));
     notes.extend(facts.vacant_places.iter().map(Vacancy::note));
-    notes.extend(restore_notes(status, details));
     notes.extend(facts.dependent_applications.iter().map(|application| application.sentence.clone()));
-    notes.extend([dependencies.notes(), certificate_notes, scrub_notes, machine_notes].concat());
+    notes.extend([dependencies.notes(), scrub_notes].concat());
+    notes.extend(status.smk.last.filter(|(at, _)| at.age(facts.clock).is_none()).map(|(at, _)| {
+        format!(
+            "the last rotation of the SMK is dated in the future ({}), so the next may come late: 'keyraft smk rotate' \
+             corrects that",
+            format_utc(at)
+        )
+    }));
     notes.extend(details.failure.iter().map(|why| {
         format!(
-            "the virtual addresses, and what depends on one member, are not known: {}",
+            "the virtual addresses, what depends on one member, and what needs attention are not known: {}",
             printable(&why.message)
         )
     }));
     (findings, notes)
+}
+
+/// A ceremony does not reach a member that the others refuse, and that member's own finding says what helps.
+pub(super) fn is_due_only_for_refused(lock: &LockFields, rows: &[MemberRow]) -> bool {
+    let is_refused = |id: &MemberId| {
+        rows.iter().any(|row| row.member.member == *id && row.report.as_ref().is_some_and(|it| it.is_refused))
+    };
+    // Each member that waits has one line.
+    lock.due.len() == lock.status.waiting.len()
+        && !lock.due.is_empty()
+        && lock.status.waiting.iter().all(is_refused)
 }
 
 fn no_primary(status: &GroupStatus, rows: &[MemberRow]) -> Option<Finding> {
@@ -73,7 +85,11 @@ fn no_primary(status: &GroupStatus, rows: &[MemberRow]) -> Option<Finding> {
 
 /// At most one line for each member. It has the cause where the member's own row does not show that: a name that cannot
 /// be looked up, or a missing ceremony.
-pub(super) fn member_findings(rows: &[MemberRow], details: &Details) -> Vec<Finding> {
+pub(super) fn member_findings(
+    rows: &[MemberRow],
+    details: &Details,
+    installation: &Installation,
+) -> Vec<Finding> {
     // A new member lists nobody until it has reached the group.
     let unlisted = details.failed_lookups.iter().filter(|_| rows.is_empty());
     let unlisted = unlisted.map(|failure| {
@@ -81,12 +97,20 @@ pub(super) fn member_findings(rows: &[MemberRow], details: &Details) -> Vec<Find
         Cause::FailedLookup.finding(failure.member, text)
     });
     let primary = rows.iter().find(|row| row.role == "primary").map(|row| row.member.member);
-    rows.iter().filter_map(|row| member_finding(row, primary, details)).chain(unlisted).collect()
+    rows.iter()
+        .filter_map(|row| member_finding(row, primary, details, installation))
+        .chain(unlisted)
+        .collect()
 }
 
-fn member_finding(row: &MemberRow, primary: Option<MemberId>, details: &Details) -> Option<Finding> {
+fn member_finding(
+    row: &MemberRow,
+    primary: Option<MemberId>,
+    details: &Details,
+    installation: &Installation,
+) -> Option<Finding> {
     let (member, named, is_silent) = (&row.member, row.display_name(), row.is_silent());
-    if row.token_works == Some(false) {
+    if row.token_works == Some(false) || row.report.as_ref().is_some_and(|report| report.is_refused) {
         return row.problem();
     }
     let is_missed = !member.in_sync && matches!(member.reason, None | Some(LeaveReason::Unreachable));
@@ -101,13 +125,15 @@ fn member_finding(row: &MemberRow, primary: Option<MemberId>, details: &Details)
             Cause::FailedLookup.finding(member.member, format!("{named} is cut off, {}", because(failure))),
         );
     }
+    let start = installation.start_advice(member.member);
     if !awaits_ceremony(member) {
-        return row.problem();
+        let has_never_run = is_silent && !member.in_sync && member.reason.is_none();
+        let advice = if has_never_run { format!(": {start}") } else { String::new() };
+        return row.problem().map(|found| Finding { text: found.text + &advice, ..found });
     }
     if is_silent {
         let address = printable(&member.address);
-        let text =
-            format!("{named} does not answer at {address}: start it on its machine with 'keyraft serve'");
+        let text = format!("{named} does not answer at {address}: {start}");
         return Some(Cause::NoAnswer.finding(member.member, text));
     }
     // The status of the lock has a line with the command.
@@ -145,8 +171,6 @@ fn health_findings(rows: &[MemberRow]) -> Vec<Finding> {
 }
 
 fn member_notes(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
-    let changes = usize::try_from(status.leader_changes).unwrap_or(usize::MAX);
-    let leader_changes = (changes >= LEADER_CHANGES_MANY).then(|| describe_leader_changes(changes));
     // A removed member is mentioned if it would make a difference.
     let removed = if Quorum::of(rows).expendable_voters() == 0 { status.removed.as_slice() } else { &[] };
     let removed = removed.iter().map(|member| {
@@ -156,19 +180,7 @@ fn member_notes(status: &GroupStatus, rows: &[MemberRow]) -> Vec<String> {
             format_utc(member.at)
         )
     });
-    leader_changes
-        .into_iter()
-        .chain(unfinished_upgrade(status))
-        .chain(sealed_pins(status))
-        .chain(status.members.iter().filter(|member| member.has_private_recovery_key).map(|member| {
-            format!(
-                "the private recovery key is on the machine of {}: 'keyraft check' there names it",
-                member.member
-            )
-        }))
-        .chain(removed)
-        .chain(domain_warnings(status))
-        .collect()
+    unfinished_upgrade(status).into_iter().chain(sealed_pins(status)).chain(removed).collect()
 }
 
 /// Says what `token.pin_key` protects, so that nobody takes these members for hardware tokens.
@@ -255,58 +267,32 @@ fn scrubs(rows: &[MemberRow]) -> (Vec<Finding>, Vec<String>) {
     (problems, notes)
 }
 
-/// What makes clients refuse a KMIP port now, and the notes.
-fn certificates(facts: &Facts, details: &Details) -> (Vec<Finding>, Vec<String>) {
-    let (mut problems, mut notes, mut of_clients) = (Vec::new(), Vec::new(), 0);
-    let Some(report) = &details.certificates else { return (problems, notes) };
-    for row in &facts.certificates {
-        let (Some(text), kind) = (row.warning.clone(), row.expiry.kind) else { continue };
-        let stops_port = row.has_expired && (kind.member().is_some() || kind == ExpiryKind::KmipAuthority);
-        if stops_port {
-            problems.push(Cause::Expired(kind.label(), row.name.clone()).finding(kind.member(), text));
-            continue;
-        }
-        of_clients += usize::from(row.is_of_client());
-        if !row.is_of_client() || of_clients <= CLIENTS_NAMED_MAX {
-            notes.push(text);
-        }
-    }
-    let more = of_clients.saturating_sub(CLIENTS_NAMED_MAX);
-    notes.extend((more > 0).then(|| {
-        format!("{more} more certificates of clients end soon or have ended: see 'keyraft client list'")
-    }));
-    notes.extend(report.problems.iter().map(|(member, why)| {
-        format!("the KMIP port of {member} cannot replace its certificate: {}", printable(why))
-    }));
-    notes.extend(report.newer_than_backup.iter().take(CLIENTS_NAMED_MAX).map(|client| {
-            format!(
-                "the last backup lacks the certificate of the client {client}, so a restored group would refuse it: \
-                 run 'keyraft backup create FILE'"
-            )
-        }));
-    let more = report.newer_than_backup.len().saturating_sub(CLIENTS_NAMED_MAX);
-    notes
-        .extend((more > 0).then(|| format!("the last backup lacks the certificates of {more} more clients")));
-    (problems, notes)
+/// What makes clients refuse a KMIP port now.
+fn expired_certificates(facts: &Facts) -> impl Iterator<Item = Finding> {
+    facts.certificates.iter().filter(|row| row.stops_port()).filter_map(|row| {
+        Some(
+            Cause::Expired(row.kind, row.name.clone())
+                .finding(row.expiry.kind.member(), row.warning.clone()?),
+        )
+    })
 }
 
-/// The machines that lack revocations, and the secrets that removed ones knew.
+/// The removed machines that lack revocations, or have the recovery key.
 ///
 /// A member that is away is a problem already, but a removed one would be overlooked.
-fn machines(status: &GroupStatus, rows: &[MemberRow]) -> (Vec<Finding>, Vec<String>) {
-    let (mut problems, mut notes) = (Vec::new(), Vec::new());
-    for machine in &status.absent_machines {
-        match not_final(machine) {
-            Some(text) if machine.is_removed => problems.push(Cause::NotFinal.finding(machine.member, text)),
-            text => notes.extend(text),
-        }
-        notes.extend(known_secrets(machine, rows));
-        problems.extend(known_recovery_key(machine));
-    }
-    (problems, notes)
+fn removed_machines(status: &GroupStatus) -> impl Iterator<Item = Finding> {
+    status.absent_machines.iter().flat_map(|machine| {
+        let lacks = not_final(machine).filter(|_| machine.is_removed);
+        lacks
+            .map(|text| Cause::NotFinal.finding(machine.member, text))
+            .into_iter()
+            .chain(known_recovery_key(machine))
+    })
 }
 
-fn not_final(AbsentMachine { member, name, is_removed, lacks, .. }: &AbsentMachine) -> Option<String> {
+pub(super) fn not_final(
+    AbsentMachine { member, name, is_removed, lacks, .. }: &AbsentMachine,
+) -> Option<String> {
     let (who, remedy) = match is_removed {
         true => ("the removed member ", "Switch"),
         false => ("", "Start the member, or switch"),
@@ -333,26 +319,7 @@ fn known_recovery_key(AbsentMachine { member, name, recovery_keys, .. }: &Absent
     Some(Cause::KnownRecoveryKey.finding(*member, text))
 }
 
-fn known_secrets(machine: &AbsentMachine, rows: &[MemberRow]) -> Option<String> {
-    let pins = machine.pins.iter().map(|role| match role {
-        Role::User => "the user PIN",
-        Role::SecurityOfficer => "the security officer's PIN",
-    });
-    let mut in_use = rows.iter().filter_map(|row| row.report.as_ref()?.join_secret);
-    let join_secret = in_use.any(|secret| Some(secret) == machine.join_secret).then_some("the join secret");
-    let (secrets, member) = (Vec::from_iter(pins.chain(join_secret)), machine.member);
-    (!secrets.is_empty()).then(|| {
-        format!(
-            "the machine of the removed member {member} ('{}') knows {}. Replace {}, or wipe the machine and run \
-             'keyraft member remove {member} --machine wiped'",
-            printable(&machine.name),
-            secrets.join(" and "),
-            if secrets.len() == 1 { "it" } else { "them" }
-        )
-    })
-}
-
-/// The former members that still run. The claim of a later epoch is only a note, because any stranger can make it.
+/// The former members that still run. The claim of a later epoch only needs attention, because any stranger can make it.
 fn former_members(status: &GroupStatus) -> impl Iterator<Item = Finding> {
     status.other_epochs.iter().filter_map(|other| match other {
         OtherEpoch::Former(address) => {
@@ -360,151 +327,4 @@ fn former_members(status: &GroupStatus) -> impl Iterator<Item = Finding> {
         }
         OtherEpoch::Later(_) => None,
     })
-}
-
-fn restore_notes(status: &GroupStatus, details: &Details) -> Vec<String> {
-    let later = status.other_epochs.iter().filter(|other| matches!(other, OtherEpoch::Later(_)));
-    let rules = details.approval_rules.suspended.iter().map(|(scope, rule)| {
-        format!(
-            "the restore has suspended the approval rule of {scope} ({rule}), so one operator can do \
-             everything: run 'keyraft approval set' or 'keyraft approval reset'"
-        )
-    });
-    let operators = status.suspended_operators.iter().map(|name| {
-        format!(
-            "the operator '{name}' is suspended: run 'keyraft operator remove {name}', or 'keyraft operator resume \
-             {name}' once only its owner has its key"
-        )
-    });
-    let later = later.map(|other| printable(&other.to_string()));
-    later.chain(suspended_clients(status)).chain(operators).chain(rules).collect()
-}
-
-fn suspended_clients(status: &GroupStatus) -> Option<String> {
-    let all = &status.suspended_clients;
-    let names = all.iter().take(SUSPENDED_NAMED_MAX).map(|who| who.application_name().unwrap_or(&who.0));
-    let more = if all.len() > SUSPENDED_NAMED_MAX { " and more" } else { "" };
-    (!all.is_empty()).then(|| {
-        format!(
-            "the restore has suspended these clients: {}{more}. Repeat the removals, revocations and changes of PINs \
-             that came after the backup. Then run 'keyraft client resume NAME', or 'keyraft client resume --all'",
-            printable(&listed(names))
-        )
-    })
-}
-
-/// One thing to do.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub struct Step {
-    pub text: String,
-    /// Never contains a name or another text that somebody has chosen, because operators paste it into a shell.
-    pub command: String,
-    /// The code of the event whose explanation says more.
-    pub event: Option<&'static str>,
-}
-
-fn step(text: impl Into<String>, command: &str, event: Option<Event>) -> Step {
-    Step { text: text.into(), command: command.into(), event: event.map(Event::code) }
-}
-
-/// What to do about the findings, or about the lack of redundancy, most urgent first.
-pub(super) fn steps(facts: &Facts, findings: &[Finding], can_change: bool, is_redundant: bool) -> Vec<Step> {
-    let mut steps = match facts.conflicts.first() {
-        _ if findings.is_empty() => {
-            let text = "Add members: a group needs three to tolerate the loss of one.";
-            Vec::from_iter((!is_redundant).then(|| step(text, "keyraft invite", None)))
-        }
-        Some(member) => vec![conflict_step(member, !facts.recovery.is_empty())],
-        None => repair_steps(facts, findings, can_change),
-    };
-    if !facts.single_member_host_configs.is_empty() {
-        let text = "Add a second member to the host configurations that are named above.";
-        steps.push(step(text, "keyraft host-config list", None));
-    }
-    steps
-}
-
-fn conflict_step(member: &str, has_recovery_key: bool) -> Step {
-    let (text, command) = if has_recovery_key {
-        let text = format!(
-            "Save the keys of {member} on its machine. The command lists what only that member knows."
-        );
-        (text, "keyraft backup create conflict.backup")
-    } else {
-        let text =
-            format!("On the machine of {member}, list what only that member knows. Then choose one history.");
-        (text, "keyraft check")
-    };
-    step(text, command, Some(Event::HistoryConflict))
-}
-
-fn repair_steps(facts: &Facts, findings: &[Finding], can_change: bool) -> Vec<Step> {
-    let mut steps = Vec::new();
-    if !can_change && findings.iter().all(|finding| finding.cause != Cause::AwaitsUpgrade) {
-        let text = "Restore the quorum: start the members that are down, or repair the network. The other members \
-                    may still have a quorum, so check one of them too.";
-        steps.push(step(text, "keyraft status", Some(Event::PrimaryUnknown)));
-    }
-    steps.extend(findings.iter().filter_map(|finding| {
-        let row = facts.members.iter().find(|row| Some(row.member.member) == finding.member)?;
-        member_step(&finding.cause, row)
-    }));
-    steps.extend(facts.lock.as_ref().and_then(ceremony_step));
-    if steps.is_empty() {
-        steps.push(step(
-            "Examine the members that are named above, on their machines.",
-            "keyraft check",
-            None,
-        ));
-    }
-    steps
-}
-
-fn member_step(cause: &Cause, row: &MemberRow) -> Option<Step> {
-    let (id, named) = (row.member.member, row.display_name());
-    let is_away =
-        matches!(cause, Cause::NoAnswer | Cause::LeftInSync | Cause::NotYetInSync | Cause::FailedLookup);
-    let check = |text: String, event| Some(step(text, "keyraft check", Some(event)));
-    match cause {
-        Cause::TokenFailed => check(
-            format!("Check the token of {named} on its machine. The member rejoins once the token works."),
-            Event::TokenFailed,
-        ),
-        Cause::FullDisk => check(format!("Free some space on the disk of {named}."), Event::DiskUnhealthy),
-        Cause::Audit => {
-            check(format!("Check the disk with the audit log of {named}."), Event::AuditNotWritten)
-        }
-        _ if !is_away && *cause != Cause::NotReconciled => None,
-        _ if row.is_silent() => {
-            let text =
-                format!("Start {named} on its machine, or repair the network to {}.", row.member.address);
-            Some(step(text, "systemctl start keyraft", Some(Event::LeftInSync)))
-        }
-        _ if row.member.awaits_operator => Some(step(
-            format!("Check {named}, then let it rejoin."),
-            &format!("keyraft member readmit {id}"),
-            None,
-        )),
-        _ if row.reconcile_failures > Some(0) => {
-            let text = format!("See why the token of {named} refuses objects.");
-            Some(step(text, "keyraft coverage", Some(Event::ObjectNotReconciled)))
-        }
-        _ => check(
-            format!("Wait for {named}, which rejoins by itself. If it does not, examine it on its machine."),
-            Event::CatchingUp,
-        ),
-    }
-}
-
-fn ceremony_step(lock: &LockFields) -> Option<Step> {
-    let (text, command) = if lock.ceremony.is_some() {
-        ("Finish the running ceremony, or cancel it.", "keyraft ceremony show")
-    } else if lock.rotation_due {
-        ("Replace the locked SMK by a ceremony with the recovery key.", ROTATE_COMMAND)
-    } else if lock.status.is_ceremony_due() {
-        ("Hold a ceremony with the recovery key.", REQUEST_COMMAND)
-    } else {
-        return None;
-    };
-    Some(step(text, command, None))
 }

@@ -1,10 +1,13 @@
 //! The report about a group with its verdict, and whether the group would lose anything while one member is down. Pure.
 
+use super::attention::{Attention, attention};
 use super::dependencies::{DependencyView, Dependent, SingleMember};
 use super::facts::{Facts, serves};
 use super::gather::{Answers, Details};
-use super::members::{Cause, Finding, MemberRow, NextLoss, Quorum, serving};
-use super::problems::{Step, findings_and_notes, member_findings, steps, unconfirmed};
+use super::installation::{Installation, Invocation};
+use super::members::{Cause, Finding, MemberRow, NextLoss, Quorum, list, serving};
+use super::problems::{findings_and_notes, member_findings, unconfirmed};
+use super::steps::{Step, steps, steps_during_start};
 use crate::Verdict;
 use crate::calls::Requests;
 use keyraft_client::clock::{Clock, UnixMillis};
@@ -23,10 +26,15 @@ fields! {
         /// The verdict and its consequences in one line.
         summary: String,
         findings: Vec<Finding>,
-        /// Remarks that do not need immediate attention.
-        notes: Vec<String>,
-        #[serde(skip)]
+        /// What to do about them.
         steps: Vec<Step>,
+        attention: Vec<Attention>,
+        /// Remarks that need no person.
+        notes: Vec<String>,
+        /// True if the answering member is starting, and cannot judge the group yet.
+        starting: bool,
+        #[serde(skip)]
+        installation: Installation,
         can_change: bool,
         /// False at a copy, at a removed member and in a conflict, where the member's state is not the group's.
         #[serde(skip)]
@@ -53,15 +61,21 @@ fn verdict_word<S: Serializer>(verdict: &Verdict, serializer: S) -> Result<S::Ok
 
 impl Requests<'_> {
     /// Asks the member, and judges its answers.
-    pub async fn status_report(self) -> Result<StatusReport, ApiError> {
+    pub async fn status_report(self, caller: Invocation) -> Result<StatusReport, ApiError> {
         let answers = self.gather_status(self.status().await?).await?;
-        Ok(StatusReport::new(&answers, Clock.unix()))
+        Ok(StatusReport::for_caller(&answers, Clock.unix(), caller))
     }
 }
 
 impl StatusReport {
     pub fn new(answers: &Answers, now: UnixMillis) -> Self {
+        Self::for_caller(answers, now, Invocation::default())
+    }
+
+    /// With commands that work for this caller.
+    pub fn for_caller(answers: &Answers, now: UnixMillis, caller: Invocation) -> Self {
         let (facts, details) = (Facts::of(answers, now), &answers.details);
+        let installation = Installation::new(caller, &facts);
         let (status, rows) = (&facts.status, &facts.members);
         let unconfirmed = details.standing.as_ref().and_then(|standing| standing.unconfirmed.as_ref());
         let is_in_conflict = facts.conflicts.contains(&facts.answered_by);
@@ -72,7 +86,10 @@ impl StatusReport {
             cause.finding(None, printable(text))
         };
         let mut findings: Vec<Finding> = details.copies.iter().enumerate().map(copy).collect();
-        let (others, notes) = findings_and_notes(&facts, details);
+        let (others, notes) = findings_and_notes(&facts, details, &installation);
+        let describes_group = !details.is_copy && !is_in_conflict && !status.is_from_removed_member;
+        // Without a finding, a primary has confirmed the member since it sent its status.
+        let starting = status.is_starting && describes_group && !awaits_upgrade && !others.is_empty();
         let down = |why: &str| (Verdict::Down, format!("DOWN: {why}"));
         // In all cases but the last, the other findings follow from the one that is named.
         let (verdict, summary) = if details.is_copy {
@@ -86,8 +103,14 @@ impl StatusReport {
         } else if awaits_upgrade {
             findings.extend(unconfirmed.map(|why| Cause::AwaitsUpgrade.finding(None, printable(why))));
             let is_cut_off = |finding: &Finding| finding.cause == Cause::FailedLookup;
-            findings.extend(member_findings(rows, details).into_iter().filter(is_cut_off));
+            findings.extend(member_findings(rows, details, &installation).into_iter().filter(is_cut_off));
             down("no key can be used or changed: the group waits for its upgrade")
+        } else if starting {
+            findings.extend(others.into_iter().filter(|finding| finding.cause.holds_during_start()));
+            let (verdict, summary) = starting_line(&facts, unconfirmed.is_some());
+            let text = format!("{} is starting, and has not heard the primary yet", answering_name(&facts));
+            findings.insert(0, Cause::Starting.finding(status.answered_by, text));
+            (verdict, summary)
         } else {
             findings.extend(others);
             summary_line(&facts, findings.is_empty(), unconfirmed.is_some())
@@ -97,17 +120,26 @@ impl StatusReport {
         let can_change = quorum.missing_reason(status).is_none()
             && unconfirmed.is_none()
             && !details.is_copy
-            && !awaits_upgrade;
+            && !awaits_upgrade
+            && !starting;
         let is_redundant = quorum.expendable_voters() > 0 && members_serving > 1;
+        let is_known = describes_group && !starting && !awaits_upgrade;
+        let attention = if is_known { attention(&facts, details, &installation) } else { Vec::new() };
         Self {
             verdict,
             well: verdict == Verdict::Ok,
-            summary: summary + &summary_suffix(status),
-            steps: steps(&facts, &findings, can_change, is_redundant),
+            summary: summary + &summary_suffix(status, attention.len()),
+            steps: match starting {
+                true => steps_during_start(&facts, &findings, &installation),
+                false => steps(&facts, &findings, &installation, (can_change, is_redundant)),
+            },
             findings,
-            notes,
+            attention,
+            notes: if starting { Vec::new() } else { notes },
+            starting,
+            installation,
             can_change,
-            describes_group: !details.is_copy && !is_in_conflict && !status.is_from_removed_member,
+            describes_group,
             members_serving,
             voters_to_spare: quorum.expendable_voters(),
             members_to_spare: members_to_spare(&facts, can_change),
@@ -172,8 +204,30 @@ fn summary_line(facts: &Facts, is_well: bool, is_unconfirmed: bool) -> (Verdict,
     )
 }
 
+fn answering_name(facts: &Facts) -> String {
+    let own = facts.members.iter().find(|row| row.member.member == facts.status.answered_by);
+    own.map_or_else(|| facts.answered_by.clone(), MemberRow::display_name)
+}
+
+/// The first line at a member that is starting. Its state may call members out of sync that have long been back, so their
+/// own word counts. Scripts take every verdict but `Down` for usable keys.
+fn starting_line(facts: &Facts, is_unconfirmed: bool) -> (Verdict, String) {
+    let serving = facts.members.iter().filter(|row| row.serving == Some(true));
+    let (verdict, keys) = match Vec::from_iter(serving.map(|row| row.member.member)).as_slice() {
+        [] if facts.members.iter().all(|row| row.answers.is_none()) => {
+            (summary_line(facts, false, is_unconfirmed).0, String::new())
+        }
+        [] => (Verdict::Down, "; it knows of no member that serves yet".into()),
+        serving => (Verdict::Degraded, format!("; keys can be used at {}", list(serving))),
+    };
+    (
+        verdict,
+        format!("STARTING: {} has just started, and cannot judge the group yet{keys}", answering_name(facts)),
+    )
+}
+
 /// What the first line adds, so that it is not read as all being well.
-fn summary_suffix(status: &GroupStatus) -> String {
+fn summary_suffix(status: &GroupStatus, attention: usize) -> String {
     let clients = match status.suspended_clients.len() {
         0 => String::new(),
         1 => "; 1 client is SUSPENDED since the restore".into(),
@@ -181,7 +235,12 @@ fn summary_suffix(status: &GroupStatus) -> String {
     };
     let conflict =
         if status.other_epochs.is_empty() { "" } else { "; CONFLICT: the group runs twice since a restore" };
-    clients + conflict
+    let attention = match attention {
+        0 => String::new(),
+        1 => "; 1 item needs ATTENTION".into(),
+        count => format!("; {count} items need ATTENTION"),
+    };
+    clients + conflict + &attention
 }
 
 fn members_to_spare(facts: &Facts, can_change: bool) -> MembersToSpare {

@@ -37,7 +37,7 @@ const WITHOUT_EFFECT: &str = "ClientRequest: Status Coverage Synchronize StepDow
     ClientRequest: SetServingRole RecoverMember SetPriority HealthReports Explain Topology SetWeight Callers Addresses
     ClientRequest: ChangeAddress RotateSmk StatusAtReadIndex ChangeDomain AuditHeads Activity CoverageGaps Copies
     ClientRequest: SetMemberAddress FixedMember DependentApplications RecordBackup Certificates KmipAuthority OwnList
-    ClientRequest: FailedLookups Standing ConflictReport Scrub Dependencies Audit AwaitFinality FindObjects
+    ClientRequest: FailedLookups Standing ConflictReport Scrub Dependencies Audit AwaitFinality FindObjects OpenItems
     SlotRequest: Info Login Renew Find Random Reseal Partitions AwaitMembers
     KeyManagement: ListProtected ListDeleted ListLocks ListFingerprints
     ManagementRequest: Settings Operators Quotas Places Partitions ReadOnlyOperators ClientDetails OperatorRoles Retired

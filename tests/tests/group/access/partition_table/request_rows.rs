@@ -125,6 +125,7 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
             (R::KmipAuthority(K::Activate(Fingerprint([0; 32]))), TRIES)
         ];
         R::DependentApplications => [(R::DependentApplications, LISTS)];
+        R::OpenItems => [(R::OpenItems, LISTS)];
         R::Synchronize => [(R::Synchronize, MANAGES)];
         R::Recover => [(R::Recover, MANAGES)];
         R::Invite { .. } =>

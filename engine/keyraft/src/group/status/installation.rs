@@ -1,0 +1,250 @@
+//! Commands that work where they are read: with the caller's own options, and for the way in which the members are run.
+//! People paste them into a shell, so every word that somebody has chosen is quoted. Pure.
+
+use super::facts::{Facts, date};
+use keyraft_client::domain::{HostPort, MemberId};
+use keyraft_client::escape;
+use keyraft_client::protocol::{Deployment, Launcher};
+use std::path::{Path, PathBuf};
+
+/// The configuration file of a member that was installed from a package.
+pub const DEFAULT_CONFIG: &str = "/etc/keyraft/keyraft.toml";
+
+/// Stands for a configuration file whose path is not known.
+const UNKNOWN_CONFIG: &str = "CONFIG";
+
+pub(super) fn word(text: impl ToString) -> String {
+    escape::line(&escape::shell_word(&text.to_string()))
+}
+
+/// How the caller runs the program, and reaches its group.
+#[derive(Clone, Debug)]
+pub struct Invocation {
+    program: String,
+    /// Each with a space before it.
+    options: String,
+    is_remote: bool,
+}
+
+impl Default for Invocation {
+    fn default() -> Self {
+        Self::new("keyraft")
+    }
+}
+
+impl Invocation {
+    /// For the member with the default configuration.
+    pub fn new(program: &str) -> Self {
+        Self { program: word(program), options: String::new(), is_remote: false }
+    }
+
+    fn with(&self, options: String, is_remote: bool) -> Self {
+        Self { program: self.program.clone(), options, is_remote }
+    }
+
+    #[must_use]
+    pub fn with_config(&self, config: &Path) -> Self {
+        let is_default = config == Path::new(DEFAULT_CONFIG);
+        self.with(
+            if is_default { String::new() } else { format!(" --config {}", word(config.display())) },
+            false,
+        )
+    }
+
+    #[must_use]
+    pub fn at_socket(&self, socket: &Path) -> Self {
+        self.with(format!(" --socket {}", word(socket.display())), false)
+    }
+
+    #[must_use]
+    pub fn as_operator(&self, folder: &Path, via: Option<&str>) -> Self {
+        let via = via.map(|address| format!(" --via {}", word(address))).unwrap_or_default();
+        self.with(format!(" --operator {}{via}", word(folder.display())), true)
+    }
+
+    /// The arguments are taken as they are.
+    pub fn command(&self, arguments: &str) -> String {
+        format!("{}{} {arguments}", self.program, self.options)
+    }
+
+    /// The command that starts a member. None for one inside another program. Kubernetes starts its pods by itself, so
+    /// this shows why it has not.
+    pub fn start(&self, deployment: &Deployment) -> Option<String> {
+        Some(match &deployment.launcher {
+            Launcher::Program => return None,
+            Launcher::Shell => self.on_machine(deployment, "serve"),
+            Launcher::Demo(dir) => format!("{} demo --start {}", self.program, word(dir)),
+            Launcher::Systemd { unit, is_user_unit } => {
+                let user = if *is_user_unit { " --user" } else { "" };
+                format!("systemctl{user} start {}", word(unit.trim_end_matches(".service")))
+            }
+            Launcher::Kubernetes { pod, namespace } => {
+                format!("{} describe pod {}", kubectl(namespace.as_deref()), word(pod))
+            }
+            Launcher::Container { runtime, id } => format!("{} start {}", word(runtime), word(id)),
+        })
+    }
+
+    /// The same as the end of a sentence about the member.
+    pub fn start_advice(&self, deployment: &Deployment) -> String {
+        match (self.start(deployment), &deployment.launcher) {
+            (None, _) => "start the program that contains it".into(),
+            (Some(command), Launcher::Kubernetes { .. }) => {
+                format!("see why its pod is down with '{command}'")
+            }
+            (Some(command), _) => format!("start it on its machine with '{command}'"),
+        }
+    }
+
+    fn on_machine(&self, deployment: &Deployment, arguments: &str) -> String {
+        let exec = exec_prefix(deployment);
+        // The path of the caller's program means nothing on another machine.
+        let is_here = exec.is_none() && !self.is_remote;
+        let program = if is_here { self.clone() } else { Self::default() };
+        let local = match deployment.launcher {
+            Launcher::Program => program.at_socket(deployment.socket.as_ref()),
+            _ => program.with_config(deployment.config.as_ref()),
+        };
+        exec.unwrap_or_default() + &local.command(arguments)
+    }
+}
+
+fn kubectl(namespace: Option<&str>) -> String {
+    namespace.map_or("kubectl".into(), |namespace| format!("kubectl --namespace {}", word(namespace)))
+}
+
+/// What runs a command in a member's container, which has no shell.
+fn exec_prefix(deployment: &Deployment) -> Option<String> {
+    match &deployment.launcher {
+        Launcher::Kubernetes { pod, namespace } => {
+            Some(format!("{} exec {} -- ", kubectl(namespace.as_deref()), word(pod)))
+        }
+        Launcher::Container { runtime, id } => Some(format!("{} exec {} ", word(runtime), word(id))),
+        Launcher::Program | Launcher::Shell | Launcher::Systemd { .. } | Launcher::Demo(_) => None,
+    }
+}
+
+/// The caller, and how each member is run.
+#[derive(Clone, Debug)]
+pub struct Installation {
+    caller: Invocation,
+    answered_by: MemberId,
+    /// How the answering member is run, if it says so.
+    own: Option<Deployment>,
+    others: Vec<(MemberId, Deployment)>,
+    today: String,
+}
+
+impl Installation {
+    pub(super) fn new(caller: Invocation, facts: &Facts) -> Self {
+        let answered_by = facts.status.answered_by;
+        let rows = facts.members.iter().map(|row| {
+            let said = row.report.as_ref().and_then(|report| report.deployment.as_ref());
+            (&row.member, said)
+        });
+        let own = rows.clone().find(|(member, _)| member.member == answered_by);
+        let own = own.and_then(|(member, said)| Some((member, said?)));
+        let others = rows.filter_map(|(other, said)| {
+            let guess = || {
+                let (member, deployment) = own?;
+                let [here, there] = [member, other].map(|it| HostPort::parse(&it.address).map(|at| at.host));
+                Some(likewise(deployment, (&member.name, &other.name), here == there))
+            };
+            Some((other.member, said.cloned().or_else(guess)?))
+        });
+        let others = others.collect();
+        Self { caller, answered_by, own: own.map(|(_, it)| it.clone()), others, today: date(facts.now) }
+    }
+
+    /// Without any word from the members, the caller's options show whether the packages' defaults apply.
+    fn deployment(&self, member: MemberId) -> Deployment {
+        let known = self.others.iter().find(|(id, _)| *id == member).map(|(_, known)| known.clone());
+        known.unwrap_or_else(|| {
+            let unit = Launcher::Systemd { unit: "keyraft".into(), is_user_unit: false };
+            let is_packaged = self.caller.options.is_empty() || self.caller.is_remote;
+            let (launcher, config) =
+                if is_packaged { (unit, DEFAULT_CONFIG) } else { (Launcher::Shell, UNKNOWN_CONFIG) };
+            Deployment { launcher, config: config.into(), ..Deployment::default() }
+        })
+    }
+
+    /// The answering member, if the caller has reached it inside its container.
+    fn container(&self) -> Option<&Deployment> {
+        self.own.as_ref().filter(|own| !self.caller.is_remote && exec_prefix(own).is_some())
+    }
+
+    /// A command for the group, as the caller would run it. The arguments are taken as they are.
+    pub fn keyraft(&self, arguments: &str) -> String {
+        match self.container() {
+            Some(own) => self.caller.on_machine(own, arguments),
+            None => self.caller.command(arguments),
+        }
+    }
+
+    /// The same at another socket of the caller's machine.
+    pub fn keyraft_at_socket(&self, socket: &Path, arguments: &str) -> String {
+        self.container().and_then(exec_prefix).unwrap_or_default()
+            + &self.caller.at_socket(socket).command(arguments)
+    }
+
+    /// A command for one member, which is run on its machine.
+    pub fn on_machine(&self, member: MemberId, arguments: &str) -> String {
+        match member == self.answered_by && !self.caller.is_remote {
+            true => self.keyraft(arguments),
+            false => self.caller.on_machine(&self.deployment(member), arguments),
+        }
+    }
+
+    /// See [`Invocation::start`].
+    pub fn start(&self, member: MemberId) -> Option<String> {
+        self.caller.start(&self.deployment(member))
+    }
+
+    /// See [`Invocation::start_advice`].
+    pub fn start_advice(&self, member: MemberId) -> String {
+        self.caller.start_advice(&self.deployment(member))
+    }
+
+    /// The command that creates a backup.
+    pub fn backup(&self) -> String {
+        if !self.caller.is_remote && self.own.as_ref().is_some_and(|own| own.has_backup_timer) {
+            return "systemctl start keyraft-backup.service".into();
+        }
+        // A file inside a container would be lost with it.
+        let redirection = if self.container().is_some() { "- > " } else { "" };
+        self.keyraft(&format!("backup create {redirection}keyraft-{}.backup", self.today))
+    }
+}
+
+/// A silent member is probably run like the answering one, with its own name in the place of that one's.
+fn likewise(known: &Deployment, (name, other): (&str, &str), is_same_machine: bool) -> Deployment {
+    let launcher = match known.launcher.clone() {
+        Launcher::Kubernetes { pod, namespace } => {
+            Launcher::Kubernetes { pod: if pod == name { other } else { "POD" }.into(), namespace }
+        }
+        Launcher::Container { runtime, .. } => Launcher::Container { runtime, id: "CONTAINER".into() },
+        Launcher::Systemd { unit, is_user_unit } => Launcher::Systemd {
+            unit: unit.replace(&format!("@{name}."), &format!("@{other}.")),
+            is_user_unit,
+        },
+        same @ (Launcher::Program | Launcher::Shell | Launcher::Demo(_)) => same,
+    };
+    let config = match renamed(known.config.as_ref(), name, other) {
+        _ if exec_prefix(known).is_some() || known.config == DEFAULT_CONFIG && !is_same_machine => {
+            known.config.clone()
+        }
+        Some(path) => path.display().to_string(),
+        None if is_same_machine => UNKNOWN_CONFIG.into(),
+        None => known.config.clone(),
+    };
+    Deployment { launcher, config, socket: "SOCKET".into(), has_backup_timer: false }
+}
+
+/// For a file or a folder that is named after its member: `a.toml` or `a/keyraft.toml`.
+fn renamed(config: &Path, name: &str, other: &str) -> Option<PathBuf> {
+    let (dir, file) = (config.parent()?, config.file_name()?);
+    if file == format!("{name}.toml").as_str() {
+        return Some(dir.join(format!("{other}.toml")));
+    }
+    (dir.file_name()? == name).then(|| dir.with_file_name(other).join(file))
+}

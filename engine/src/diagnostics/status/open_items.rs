@@ -1,0 +1,50 @@
+//! The open requests for approval, and the stored certificates that expire. Neither needs a pass over the objects.
+
+use crate::context::truncated;
+use crate::diagnostics::Diagnostics;
+use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::{ApprovalId, ApprovalStatus};
+use keyraft_core::limits;
+use keyraft_protocol::{ApprovalRow, ExpiringObject, OpenItems};
+
+/// The requests and the certificates that are listed. The others are counted.
+const LISTED_MAX: usize = 20;
+/// The objects of a request whose labels are listed.
+const LABELS_MAX: usize = 4;
+/// The certificates that are counted, because a CA may keep all that it has ever issued.
+const CERTIFICATES_COUNTED_MAX: usize = 1000;
+
+impl Diagnostics {
+    pub fn open_items(&self) -> OpenItems {
+        let (state, now) = (self.cx.state.read(Clone::clone), self.cx.clock.unix());
+        let first = state.approval_after(ApprovalId(0), now);
+        let mut open = std::iter::successors(first, |last| state.approval_after(last.request.id, now));
+        let approvals = Vec::from_iter(open.by_ref().take(LISTED_MAX).map(|it| self.with_labels(it)));
+
+        let soon = UnixMillis(now.0.saturating_add(limits::EXPIRY_WARNING.as_secs() * 1000));
+        let ending = self.index.certificates(soon, CERTIFICATES_COUNTED_MAX);
+        let certificate_count = ending.len() as u64;
+        let certificates = ending.into_iter().take(LISTED_MAX).filter_map(|found| {
+            Some(ExpiringObject {
+                object: found.object,
+                partition: state.partitions().get(found.partition)?.name.clone(),
+                label: found.label,
+                subject: found.subject,
+                expires: found.not_after,
+            })
+        });
+        OpenItems {
+            approval_count: (approvals.len() + open.count()) as u64,
+            approvals,
+            certificates: certificates.collect(),
+            certificate_count,
+        }
+    }
+
+    fn with_labels(&self, status: ApprovalStatus) -> ApprovalRow {
+        let named = status.request.steps.iter().flat_map(|step| step.action.objects()).take(LABELS_MAX);
+        let objects = named
+            .filter_map(|id| self.index.entry(*id).map(|entry| (*id, entry.class, truncated(&entry.label))));
+        ApprovalRow { objects: objects.collect(), status }
+    }
+}
