@@ -28,6 +28,15 @@ pub fn lines(text: &str) -> String {
     text.split('\n').map(line).collect::<Vec<_>>().join("\n")
 }
 
+/// The text within a size. One that is too long ends with a mark, so that nobody runs half of a command.
+pub fn shortened(text: &str, max_bytes: usize) -> String {
+    const MARK: &str = "…";
+    if text.len() <= max_bytes {
+        return text.into();
+    }
+    [&text[..text.floor_char_boundary(max_bytes.saturating_sub(MARK.len()))], MARK].concat()
+}
+
 /// A text as one word of a shell's command. It is quoted only if it has to be.
 pub fn shell_word(text: &str) -> String {
     shlex::Quoter::new().allow_nul(true).quote(text).expect("only a null character is refused").into()

@@ -138,13 +138,9 @@ pub(crate) fn internal(error: impl std::fmt::Display) -> ApiError {
     ApiError::new(FailureKind::Internal, error)
 }
 
-/// The text, truncated to the limit of the log at a character boundary.
+/// The text, truncated to the limit of the log.
 pub fn truncated(text: &str) -> String {
-    let mut end = text.len().min(limits::TEXT_MAX_BYTES);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text[..end].to_string()
+    keyraft_core::escape::shortened(text, limits::TEXT_MAX_BYTES)
 }
 
 /// A label for a message: in quotes, truncated, and without control characters.

@@ -20,6 +20,7 @@ pub use status::{OwnStatus, status_metrics};
 use std::collections::VecDeque;
 use std::sync::LazyLock;
 
+use keyraft_core::escape::shortened;
 use keyraft_core::limits;
 use keyraft_protocol::LoggedEvent;
 use parking_lot::Mutex;
@@ -29,12 +30,15 @@ use parking_lot::Mutex;
 
 static EVENTS: LazyLock<Ring<LoggedEvent>> = LazyLock::new(|| Ring::new(limits::RECENT_EVENTS_MAX));
 
-/// Remembers an event. Long texts are truncated.
-pub fn record_event(mut event: LoggedEvent) {
-    for text in [&mut event.code, &mut event.message, &mut event.fields] {
-        text.truncate(text.floor_char_boundary(limits::TEXT_MAX_BYTES));
-    }
-    EVENTS.push(event);
+/// The message and the fields of an event together, bytes. The events of the largest group must fit into one frame.
+pub const EVENT_MAX_BYTES: usize = 2048;
+const _: () = assert!(limits::MEMBERS_MAX * limits::RECENT_EVENTS_MAX * EVENT_MAX_BYTES < limits::FRAME_MAX_BYTES);
+
+/// Remembers an event.
+pub fn record_event(event: LoggedEvent) {
+    let message = shortened(&event.message, EVENT_MAX_BYTES - limits::TEXT_MAX_BYTES);
+    let fields = shortened(&event.fields, EVENT_MAX_BYTES - message.len());
+    EVENTS.push(LoggedEvent { message, fields, ..event });
 }
 
 /// The remembered events, oldest first.

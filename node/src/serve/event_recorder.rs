@@ -62,8 +62,7 @@ impl Visit for Fields {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_core::limits;
-    use keyraft_engine::telemetry::recent_events;
+    use keyraft_engine::telemetry::{EVENT_MAX_BYTES, recent_events};
     use tracing_subscriber::layer::SubscriberExt;
 
     #[test]
@@ -72,12 +71,15 @@ mod tests {
             tracing::info!("no code");
             tracing::info!(code = 5, "another kind of code");
             tracing::warn!(code = "KR1003", term = 4, member = %"m2", "no {}", "primary");
-            tracing::info!(code = "KR1001", "{}", "€".repeat(1000));
+            tracing::info!(code = "KR1706", why = "€".repeat(300), "{}", "€".repeat(300));
+            tracing::info!(code = "KR1001", why = "€".repeat(1000), "{}", "€".repeat(1000));
         });
         let events = recent_events();
-        let [first, long] = &events[..] else { panic!("{events:?}") };
+        let [first, long, endless] = &events[..] else { panic!("{events:?}") };
         assert_eq!((first.code.as_str(), first.level), ("KR1003", EventLevel::Warning));
         assert_eq!((first.message.as_str(), first.fields.as_str()), ("no primary", "term=4 member=m2"));
-        assert!(long.message.len() <= limits::TEXT_MAX_BYTES);
+        assert!(long.message == "€".repeat(300) && long.fields == format!("why={}", long.message));
+        assert!(endless.message.ends_with('…') && endless.fields.ends_with('…'));
+        assert!(endless.message.len() + endless.fields.len() <= EVENT_MAX_BYTES);
     }
 }

@@ -114,13 +114,14 @@ pub async fn supervise(socket: &Path, open_timeout: Duration) -> Result<u8> {
     if open_timeout > limits::TOKEN_OPEN {
         notify_systemd(&format!("EXTEND_TIMEOUT_USEC={}", start_timeout.as_micros()));
     }
-    let (mut again, mut note) = (false, None);
+    // Without a note, commands only say less about a member that does not answer yet.
+    let (mut again, mut note) = (false, RestartNote::write(socket, "").ok());
     loop {
         let start = Clock.now();
         let (reason, message) = match spawn(again) {
             Ok((mut child, exit_pipe)) => {
                 let process = child.id();
-                let (end, stopping) = wait_for_end(&mut child, &mut signals)
+                let (end, stopping) = wait_for_end(&mut child, &mut signals, &mut note)
                     .await
                     .map_err(|e| CommandError::io("waiting for the member's process", &e))?;
                 let (code, message) = exit_pipe.receive().unzip();
@@ -165,7 +166,7 @@ pub async fn supervise(socket: &Path, open_timeout: Duration) -> Result<u8> {
 }
 
 /// Waits for the end of the process, and forwards signals. Returns true if there was one.
-async fn wait_for_end(child: &mut Child, signals: &mut StopSignals) -> std::io::Result<(ProcessEnd, bool)> {
+async fn wait_for_end(child: &mut Child, signals: &mut StopSignals, note: &mut Option<RestartNote>) -> std::io::Result<(ProcessEnd, bool)> {
     let mut stopping = false;
     loop {
         tokio::select! {
@@ -173,6 +174,7 @@ async fn wait_for_end(child: &mut Child, signals: &mut StopSignals) -> std::io::
             signal = signals.next() => {
                 if !std::mem::replace(&mut stopping, true) {
                     notify_systemd(STOPPING);
+                    *note = None;
                 }
                 let pid = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
                 if let Some(pid) = pid {
@@ -288,7 +290,7 @@ impl ExitSender {
     }
 }
 
-// A file beside the socket that says why the supervisor restarts the member, for commands that get no answer. It
+// A file beside the socket that says that a supervisor starts the member, and why again, for commands that get no answer. It
 // counts only while the supervisor locks it, so a file that a killed one has left misleads nobody.
 
 /// The note of a running supervisor. Dropping it removes the file.
@@ -304,22 +306,32 @@ fn path_of(socket: &Path) -> PathBuf {
 }
 
 impl RestartNote {
-    /// Writes the note for the member of this socket.
+    /// Writes the note for the member of this socket. The reason is empty at its first start.
     pub fn write(socket: &Path, reason: &str) -> io::Result<Self> {
         let path = path_of(socket);
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mut file = File::from(rustix::fs::open(&path, flags, Mode::RUSR | Mode::WUSR)?);
-        file.write_all(reason.as_bytes())?;
+        // First, because the note may belong to a supervisor that runs already.
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+        file.set_len(0)?;
+        file.write_all(reason.as_bytes())?;
         Ok(Self { path, _locked: file })
     }
 
     /// Why the member of this socket was last restarted, if its supervisor still runs.
     pub fn read(socket: &Path) -> Option<String> {
+        let reason = bounded_read::part(Self::open(socket)?, limits::RESTART_REASON_MAX_BYTES).ok()?;
+        (!reason.is_empty()).then(|| String::from_utf8_lossy(&reason).into_owned())
+    }
+
+    /// True if a supervisor runs for the member of this socket, which is starting if nothing listens there.
+    pub fn is_supervised(socket: &Path) -> bool {
+        Self::open(socket).is_some()
+    }
+
+    fn open(socket: &Path) -> Option<File> {
         let file = File::open(path_of(socket)).ok()?;
-        flock(&file, FlockOperation::NonBlockingLockShared).err()?;
-        let reason = bounded_read::part(file, limits::RESTART_REASON_MAX_BYTES).ok()?;
-        Some(String::from_utf8_lossy(&reason).into_owned())
+        flock(&file, FlockOperation::NonBlockingLockShared).is_err().then_some(file)
     }
 }
 

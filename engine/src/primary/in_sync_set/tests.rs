@@ -479,7 +479,7 @@ fn deletion_finishes_when_all_in_sync_members_dropped_the_key() {
 fn long_reasons_are_truncated_at_a_character_boundary() {
     assert_eq!(truncated("no"), "no");
     let text = truncated(&"ä".repeat(200));
-    assert!(text.len() <= limits::TEXT_MAX_BYTES && text.chars().all(|c| c == 'ä'));
+    assert!(text.len() <= limits::TEXT_MAX_BYTES && text == "ä".repeat(126) + "…");
 }
 
 #[cfg(feature = "test-hooks")]

@@ -1,9 +1,11 @@
 //! `keyraft dashboard`: a read-only page about the group, on a loopback port. The command is a client of a member,
 //! like `status`, so the page can still say what has happened when that member is down.
 
+mod outage; // what the page says about a lost member (pure)
 pub mod sentence; // log lines as sentences, and their explanations (pure)
 mod server; // HTTP
-pub(super) mod snapshot; // asks the member
+pub(super) mod snapshot; // asks a member
+mod source; // chooses the member
 pub(super) mod view; // what the page shows (pure)
 
 use crate::command::prelude::*;
@@ -12,6 +14,7 @@ use crate::process;
 use crate::serve::http;
 use server::{Access, Server};
 use snapshot::Snapshot;
+use source::Source;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -29,16 +32,14 @@ impl Action for Dashboard {
     const EXAMPLES: &[&str] = &["dashboard --port 8400"];
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
-        let serve = async { run(global.connect().await?, self, global.json).await };
+        let serve = async { run(Source::connect(global).await?, self, global.json).await };
         runtime(false)?.block_on(serve).map(|()| CommandOutput::default())
     }
 }
 
 /// Prints the link, and serves the page until SIGINT or SIGTERM. Ends with an error if nobody opens the link in
 /// time.
-async fn run(client: MemberClient, options: &Dashboard, json: bool) -> Result<()> {
-    // A caller without the permission learns that here, and not in the browser.
-    Snapshot::fetch(&client).await?;
+async fn run(source: Source, options: &Dashboard, json: bool) -> Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, options.port)).await.map_err(|error| {
         let what = format!("cannot listen on 127.0.0.1:{}: {error}", options.port);
         CommandError::usage(what, "choose another --port, or omit it")
@@ -53,7 +54,7 @@ async fn run(client: MemberClient, options: &Dashboard, json: bool) -> Result<()
          Press Ctrl-C to stop."
     );
     print(&CommandOutput::new(text, Link { link, port }), json)?;
-    let server = Arc::new(Server::new(client, access));
+    let server = Arc::new(Server::new(source, access));
     tokio::select! {
         () = http::serve(&listener, server::router(server.clone())) => Ok(()),
         error = unused_link(&server.access) => Err(error),
@@ -61,9 +62,9 @@ async fn run(client: MemberClient, options: &Dashboard, json: bool) -> Result<()
     }
 }
 
-/// Asks the member, and returns the page's data as JSON.
+/// What a refresh does once it has chosen its member, for the benchmark.
 pub async fn refresh(client: &MemberClient) -> Result<String> {
-    Ok(view::escaped(view::view(&Snapshot::fetch(client).await?)).to_string())
+    Ok(view::escaped(view::view(&Snapshot::fetch(client, Default::default()).await?)).to_string())
 }
 
 /// Completes when the link has expired without having been opened.

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use keyraft_core::domain::MemberId;
 use keyraft_core::events::Event;
 use keyraft_protocol::LoggedEvent;
+use serde_json::{Value, json};
 
 /// Their messages are for developers, so the page has the words of docs/reference/events.md.
 const REWORDED: &[Event] = &[
@@ -54,38 +55,37 @@ const DETAILS: &[&str] = &[
     "to",
 ];
 
-/// What the member `author` has logged, as a sentence without internal names.
-pub fn sentence(author: MemberId, event: &LoggedEvent) -> String {
+/// A log line for the page.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Sentence {
+    /// The member that it is about, such as `m2`. That is its author, unless it names another.
+    pub subject: String,
+    /// It has no internal names, and means the same whoever has logged it.
+    pub text: String,
+}
+
+/// What the member `author` has logged.
+pub fn sentence(author: MemberId, event: &LoggedEvent) -> Sentence {
     let is_in = |events: &[Event]| events.iter().any(|listed| listed.code() == event.code);
-    let mut text = summary(&event.code).filter(|_| is_in(REWORDED)).unwrap_or_else(|| event.message.clone());
-    let (mut details, mut cause) = (Vec::new(), None);
+    let text = summary(&event.code).filter(|_| is_in(REWORDED)).unwrap_or_else(|| event.message.clone());
+    let (mut subject, mut details, mut cause) = (None, Vec::new(), None);
     for (name, value) in fields(&event.fields) {
-        let value = match name {
+        match name {
             // A change of the in-sync set, such as `LeaveInSync m2 (unreachable)`.
             "command" => {
-                text = text.replacen("A member", value.split(' ').nth(1).unwrap_or("A member"), 1);
+                subject = value.split(' ').nth(1).map(String::from);
                 cause = value.split_once('(').and_then(|(_, why)| why.strip_suffix(')')).map(String::from);
-                continue;
             }
-            _ if CAUSES.contains(&name) && !is_in(WITHOUT_CAUSE) => {
-                cause = Some(value);
-                continue;
-            }
-            "member" | "objects" | "domains" => without_type_names(&value),
-            // A caller's port differs each time, which would hide that the event repeats.
-            "from" if !is_in(&[Event::MemberMoved]) => {
-                value.parse::<SocketAddr>().map_or(value, |from| from.ip().to_string())
-            }
-            _ => value,
-        };
-        let is_known = name == "member" && (value == author.to_string() || text.contains(&value));
-        if DETAILS.contains(&name) && !is_known && !value.is_empty() {
-            details.push(format!(
-                "{} {value}",
-                if name == "dir" { "in".into() } else { name.replace('_', " ") }
-            ));
+            // The member that a refused caller only claims to be is logged as `Some(m2)`.
+            "member" | "primary" if !value.contains('(') && value != "None" => subject = Some(value),
+            "to" if is_in(&[Event::ConnectFailed]) => subject = Some(value),
+            _ if CAUSES.contains(&name) && !is_in(WITHOUT_CAUSE) => cause = Some(value),
+            _ => details.extend(detail(name, value, is_in(&[Event::MemberMoved]))),
         }
     }
+    let author = author.to_string();
+    let subject = subject.unwrap_or_else(|| author.clone());
+    let mut text = with_ids(text.trim_end_matches('.'), &author, &subject);
     // Ids and the names of settings keep their spelling.
     if text.split([' ', ':']).next().is_some_and(|word| word.bytes().all(|byte| byte.is_ascii_lowercase()))
         && let Some(first) = text.get_mut(..1)
@@ -94,7 +94,33 @@ pub fn sentence(author: MemberId, event: &LoggedEvent) -> String {
     }
     let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
     let cause = cause.map(|why| format!(" Reason: {}.", why.trim_end_matches('.'))).unwrap_or_default();
-    format!("{}{details}.{cause}", text.trim_end_matches('.'))
+    Sentence { subject, text: format!("{text}{details}.{cause}") }
+}
+
+/// A log belongs to one member, and the page to all. So "this member" and "a member" become ids.
+fn with_ids(text: &str, author: &str, subject: &str) -> String {
+    let mut text = text.replace("This member", author).replace("this member", author);
+    if let Some(start) = ["The member", "the member"].into_iter().find(|start| text.starts_with(start)) {
+        text = text.replacen(start, author, 1);
+    }
+    let is_named = text.split(|c: char| !c.is_ascii_alphanumeric()).any(|word| word == subject);
+    let unnamed = ["A member", "a member", "a voter", "another member"].into_iter().find(|words| text.contains(words));
+    match unnamed {
+        Some(words) if !is_named && subject != author => text.replacen(words, subject, 1),
+        _ => text,
+    }
+}
+
+/// A field in words, if an operator understands it.
+fn detail(name: &str, value: String, keeps_port: bool) -> Option<String> {
+    let value = match name {
+        "member" | "objects" | "domains" => without_type_names(&value),
+        // A caller's port differs each time, which would hide that the event repeats.
+        "from" if !keeps_port => value.parse::<SocketAddr>().map_or(value, |from| from.ip().to_string()),
+        _ => value,
+    };
+    let words = if name == "dir" { "in".into() } else { name.replace('_', " ") };
+    (DETAILS.contains(&name) && !value.is_empty()).then(|| format!("{words} {value}"))
 }
 
 /// Splits `name=value` pairs whose values may contain spaces.
@@ -118,24 +144,18 @@ fn without_type_names(value: &str) -> String {
     items.map(|item| item.trim_matches(['[', ']', '{', '}', ')', '"'])).collect::<Vec<_>>().join(", ")
 }
 
-// The page that explains an event. Its text is the event's row in docs/reference/events.md. Pure.
+// The explanation of an event is its row in docs/reference/events.md.
 
 const EVENTS: &str = include_str!("../../../../docs/reference/events.md");
 
-/// None for an unknown code.
-pub(super) fn page(code: &str) -> Option<String> {
+/// Its texts have code between backquotes. None for an unknown code.
+pub(super) fn explanation(code: &str) -> Option<Value> {
     let [code, name, meaning, remedy] = row(code)?;
-    Some(format!(
-        include_str!("page/event.html"),
-        code = code,
-        name = name,
-        meaning = html(meaning),
-        remedy = html(remedy)
-    ))
+    Some(json!({"code": code, "name": name, "meaning": name_documents(meaning), "remedy": name_documents(remedy)}))
 }
 
 /// The first sentence of an event's meaning, without its full stop.
-pub(super) fn summary(code: &str) -> Option<String> {
+fn summary(code: &str) -> Option<String> {
     let [_, _, meaning, _] = row(code)?;
     Some(meaning.split(". ").next()?.trim_end_matches('.').replace('`', ""))
 }
@@ -144,16 +164,6 @@ fn row(code: &str) -> Option<[&'static str; 4]> {
     let start = format!("| {code} |");
     let line = EVENTS.lines().find(|line| line.starts_with("| KR") && line.starts_with(&start))?;
     line.trim_matches('|').split('|').map(str::trim).collect::<Vec<_>>().try_into().ok()
-}
-
-/// Converts the Markdown that the table uses: code and links. Codes of other events become links.
-fn html(markdown: &str) -> String {
-    let escaped = markdown.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-    let convert = |(index, part): (usize, &str)| match index % 2 {
-        0 => link_events(&name_documents(part)),
-        _ => format!("<code>{part}</code>"),
-    };
-    escaped.split('`').enumerate().map(convert).collect()
 }
 
 /// Replaces links by the names of their documents, which the dashboard does not serve.
@@ -167,36 +177,20 @@ fn name_documents(text: &str) -> String {
     link.unwrap_or_else(|| text.into())
 }
 
-fn link_events(text: &str) -> String {
-    let mut parts = text.split("KR");
-    let first = parts.next().unwrap_or_default().to_string();
-    parts.fold(first, |html, part| match part.split_at_checked(4) {
-        Some((number, rest)) if number.bytes().all(|byte| byte.is_ascii_digit()) => {
-            format!("{html}<a href=\"KR{number}\">KR{number}</a>{rest}")
-        }
-        _ => format!("{html}KR{part}"),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn every_event_has_a_page_without_markdown() {
+    fn every_event_has_an_explanation_without_links() {
         for event in Event::ALL {
-            let page = page(event.code()).unwrap_or_else(|| panic!("{event:?} has no page"));
-            assert!(page.contains(event.name()) && !page.contains('`') && !page.contains("]("), "{page}");
+            let shown = explanation(event.code()).unwrap_or_else(|| panic!("{event:?} has no explanation"));
+            assert!(shown["name"] == event.name() && !shown.to_string().contains("]("), "{shown}");
         }
-        assert_eq!(page("KR0000"), None);
-    }
-
-    #[test]
-    fn markdown_is_converted_and_escaped() {
+        assert_eq!(explanation("KR0000"), None);
         assert_eq!(
-            html("Run `a <b>` (KR1001, KR13xx). See [Sites](../how-to/sites.md) & [Setup](setup.md)."),
-            "Run <code>a &lt;b&gt;</code> (<a href=\"KR1001\">KR1001</a>, KR13xx). See Sites (docs/how-to/sites.md) \
-             &amp; Setup (docs/reference/setup.md)."
+            name_documents("See [Sites](../how-to/sites.md) & [Setup](setup.md)."),
+            "See Sites (docs/how-to/sites.md) & Setup (docs/reference/setup.md)."
         );
     }
 }

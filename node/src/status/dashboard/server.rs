@@ -1,4 +1,4 @@
-//! The dashboard's HTTP interface. Only `state` contains data about the group, and it needs the session.
+//! The dashboard's HTTP interface. Only `state` and `search` contain data about the group, and they need the session.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,29 +7,33 @@ use std::time::Instant;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::HostPort;
+use keyraft_core::domain::{HostPort, Name};
 use keyraft_core::limits;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use super::{refresh, sentence, view};
+use super::source::Source;
+use super::{sentence, view};
 use crate::encoding::hex;
-use crate::member_client::MemberClient;
+use crate::exit::CommandError;
 
-/// The body of a request to the dashboard, bytes.
-const DASHBOARD_BODY_MAX_BYTES: usize = 256;
-const HTML: &str = "text/html; charset=utf-8";
+/// The body of a request to the dashboard, bytes. A search has the names of a partition and of an object.
+const DASHBOARD_BODY_MAX_BYTES: usize = 2 * limits::TEXT_MAX_BYTES;
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+const JSON: [(HeaderName, &str); 1] = [(header::CONTENT_TYPE, "application/json")];
 
 /// The name, type and content of each file of the page.
-const FILES: [(&str, &str, &str); 4] = [
-    ("", HTML, include_str!("page/index.html")),
+const FILES: [(&str, &str, &str); 6] = [
+    ("", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
-    ("dashboard.js", "text/javascript; charset=utf-8", include_str!("page/dashboard.js")),
+    ("dashboard.js", SCRIPT, include_str!("page/dashboard.js")),
+    ("elements.js", SCRIPT, include_str!("page/elements.js")),
+    ("sections.js", SCRIPT, include_str!("page/sections.js")),
     ("icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
 ];
 
@@ -50,14 +54,14 @@ const HEADERS: [(&str, &str); 6] = [
 /// What the handlers share.
 pub(super) struct Server {
     pub access: Access,
-    client: MemberClient,
+    source: Source,
     /// Locked during a refresh, so that many tabs cause no more requests to the members than one.
     latest: Mutex<Option<(Instant, StatusCode, String)>>,
 }
 
 impl Server {
-    pub fn new(client: MemberClient, access: Access) -> Self {
-        Self { access, client, latest: Mutex::default() }
+    pub fn new(source: Source, access: Access) -> Self {
+        Self { access, source, latest: Mutex::default() }
     }
 
     /// The page's data as JSON, or the reason why there is none.
@@ -68,14 +72,26 @@ impl Server {
         {
             return (*status, body.clone());
         }
-        let (status, body) = match refresh(&self.client).await {
-            Ok(body) => (StatusCode::OK, body),
-            Err(error) => {
-                (StatusCode::SERVICE_UNAVAILABLE, view::escaped(json!({"error": error.message})).to_string())
-            }
+        let (status, view) = match self.source.snapshot().await {
+            Ok(snapshot) => (StatusCode::OK, view::view(&snapshot)),
+            Err(outage) => (StatusCode::SERVICE_UNAVAILABLE, outage.view()),
         };
+        let body = view::escaped(view).to_string();
         *latest = Some((Clock.now(), status, body.clone()));
         (status, body)
+    }
+
+    /// The query is the name of a partition, which may be empty, a line break, and the text.
+    async fn search(&self, query: &str) -> Result<Value, CommandError> {
+        let (partition, text) = query.split_once('\n').unwrap_or(("", query));
+        let partition = (!partition.is_empty()).then(|| partition.parse::<Name>()).transpose();
+        let partition = partition.map_err(|why| CommandError::usage(why, ""))?;
+        Ok(view::objects(&self.source.search(text, partition.as_ref()).await?))
+    }
+
+    fn has_session(&self, headers: &HeaderMap) -> bool {
+        let mut cookies = headers.get_all(header::COOKIE).into_iter().filter_map(|value| value.to_str().ok());
+        cookies.any(|cookies| self.access.has_session(cookies))
     }
 }
 
@@ -84,7 +100,8 @@ pub(super) fn router(server: Arc<Server>) -> Router {
     let mut router = Router::new()
         .route(&format!("{base}session"), post(start_session))
         .route(&format!("{base}state"), get(state))
-        .route(&format!("{base}events/{{code}}"), get(event_page));
+        .route(&format!("{base}search"), post(search))
+        .route(&format!("{base}events/{{code}}"), get(explanation));
     for (name, kind, content) in FILES {
         let file = move || async move { ([(header::CONTENT_TYPE, kind)], content) };
         router = router.route(&format!("{base}{name}"), get(file));
@@ -118,18 +135,26 @@ async fn start_session(State(server): State<Arc<Server>>, token: String) -> Resp
 }
 
 async fn state(State(server): State<Arc<Server>>, headers: HeaderMap) -> Response {
-    let mut cookies = headers.get_all(header::COOKIE).into_iter().filter_map(|value| value.to_str().ok());
-    if !cookies.any(|cookies| server.access.has_session(cookies)) {
+    if !server.has_session(&headers) {
         return StatusCode::UNAUTHORIZED.into_response();
     }
     let (status, body) = server.state().await;
-    (status, [(header::CONTENT_TYPE, "application/json")], body).into_response()
+    (status, JSON, body).into_response()
 }
 
-async fn event_page(Path(code): Path<String>) -> Response {
-    match sentence::page(&code) {
-        Some(page) => ([(header::CONTENT_TYPE, HTML)], page).into_response(),
-        None => (StatusCode::NOT_FOUND, "this version of keyraft does not know this event\n").into_response(),
+/// It is a POST, so that the names stay out of the browser's history.
+async fn search(State(server): State<Arc<Server>>, headers: HeaderMap, query: String) -> Response {
+    if !server.has_session(&headers) {
+        return StatusCode::UNAUTHORIZED.into_response();
+    }
+    let found = server.search(&query).await.unwrap_or_else(|error| json!({"error": error.message}));
+    (JSON, view::escaped(found).to_string()).into_response()
+}
+
+async fn explanation(Path(code): Path<String>) -> Response {
+    match sentence::explanation(&code) {
+        Some(explanation) => (JSON, explanation.to_string()).into_response(),
+        None => StatusCode::NOT_FOUND.into_response(),
     }
 }
 

@@ -1,20 +1,19 @@
 //! The data of the page, as JSON. The health, the redundancy and the advice are those of the status report. Pure.
 
-use super::sentence::sentence;
+use super::sentence::{Sentence, sentence};
 use super::snapshot::Snapshot;
 use crate::output;
 use keyraft::Verdict;
-use keyraft::operations::status::MemberRow;
-use keyraft_core::domain::{MemberId, Resource, ServingRole, pkcs11_names};
+use keyraft::operations::status::{CallerRow, MemberRow, OpenApproval, StatusReport};
+use keyraft_core::domain::{MemberId, Resource, ServingRole};
 use keyraft_core::limits;
 use keyraft_core::names::quoted;
 use keyraft_protocol::{
-    ClientActivity, CoverageCell, CoverageGaps, CoverageRow, CoverageState, EventLevel, LoggedEvent,
-    Operation, PartitionRow, Percentiles,
+    CoverageCell, CoverageState, EventLevel, FoundObject, FoundObjects, LoggedEvent, PartitionRow, Percentiles,
 };
 use serde_json::{Value, json};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The partitions that the page shows.
 const DASHBOARD_PARTITIONS_MAX: usize = 20;
@@ -28,6 +27,9 @@ pub(crate) fn view(snapshot: &Snapshot) -> Value {
         "now": facts.now.0,
         "label": facts.label,
         "answered_by": facts.answered_by,
+        "detour": snapshot.detour,
+        "limited": snapshot.is_limited,
+        "starting": report.starting,
         "verdict": match report.verdict {
             Verdict::Ok => "ok",
             Verdict::NoRedundancy => "no-redundancy",
@@ -39,18 +41,22 @@ pub(crate) fn view(snapshot: &Snapshot) -> Value {
         "findings": report.findings,
         "notes": notes.collect::<Value>(),
         "steps": report.steps,
+        "attention": report.attention,
+        "approvals": facts.approvals.iter().map(|request| approval(report, request)).collect::<Value>(),
+        "approval_count": facts.approval_count,
+        "revocations": facts.revocations,
         "tolerance": report.members_to_spare,
         "service": facts.service.sentence,
         "members": facts.members.iter().map(|row| member(snapshot, row, &shares)).collect::<Value>(),
-        "objects": facts.objects,
-        "gaps": snapshot.gaps.as_ref().map_or_else(|why| json!({"error": why}), gaps),
+        "gaps": snapshot.gaps.as_ref().map_or_else(|why| json!({"error": why}), objects),
         "backup": facts.backup.as_ref().map(|backup| &backup.sentence),
         "partitions": snapshot.partitions.as_deref().map_or_else(|why| json!({"error": why}), partitions),
+        "callers_unknown": facts.callers_unknown,
         "activity_error": snapshot.activity.as_ref().err(),
         "silent": silent.map(|(member, _)| member.to_string()).collect::<Value>(),
     });
     // `json!` would copy these long lists.
-    view["applications"] = applications(snapshot);
+    view["callers"] = facts.callers.iter().map(caller).collect();
     view["events"] = events(snapshot);
     view
 }
@@ -121,6 +127,8 @@ fn member(snapshot: &Snapshot, row: &MemberRow, shares: &BTreeMap<MemberId, f64>
         "role": row.role,
         "standby": row.member.serving_role == ServingRole::Standby,
         "answers": row.answers,
+        "starting": row.starting,
+        "awaits_operator": listed.awaits_operator,
         "in_sync": listed.in_sync,
         "reason": listed.reason,
         "token": listed.token,
@@ -133,76 +141,47 @@ fn member(snapshot: &Snapshot, row: &MemberRow, shares: &BTreeMap<MemberId, f64>
     })
 }
 
-fn gaps(gaps: &CoverageGaps) -> Value {
-    let missing = |cell: &CoverageCell| {
-        let why = match &cell.state {
-            CoverageState::Excluded { why } => format!("excluded: {why}"),
-            CoverageState::Failed { why, .. } => format!("failed: {why}"),
-            CoverageState::Pending | CoverageState::Present | CoverageState::Unknown => {
-                "not imported yet".into()
-            }
-        };
-        json!({"member": cell.member.to_string(), "why": why})
+fn approval(report: &StatusReport, request: &OpenApproval) -> Value {
+    let mut view = json!(request);
+    view["expires_at"] = request.expires_at.0.into();
+    view["command"] = report.installation.keyraft(&format!("approval show {}", request.request)).into();
+    view
+}
+
+/// The result of a search, or the objects that a member lacks.
+pub(super) fn objects(found: &FoundObjects) -> Value {
+    let cell = |CoverageCell { member, state }: &CoverageCell| {
+        let (present, missing) = (*state == CoverageState::Present, state.is_missing());
+        json!({"member": member.to_string(), "present": present, "missing": missing, "state": state.to_string()})
     };
-    let row = |row: &CoverageRow| {
+    let row = |row: &FoundObject| {
         json!({
             "object": row.object.to_string(),
-            "class": row.class.to_string(),
-            "label": quoted(&row.label),
-            "missing": row.members.iter().map(missing).collect::<Value>(),
+            "name": quoted(&row.name),
+            "partition": row.partition.as_ref().map(ToString::to_string),
+            "kind": row.kind,
+            "protection": row.protection.words(),
+            "members": row.members.iter().map(cell).collect::<Value>(),
         })
     };
-    json!({
-        "total": gaps.total,
-        "rows": gaps.rows.iter().map(row).collect::<Value>(),
-        "silent": gaps.silent.iter().map(ToString::to_string).collect::<Value>(),
-    })
+    let rows: Value = found.rows.iter().map(row).collect();
+    json!({"rows": rows, "more": found.more, "summary": found.summary.to_string()})
 }
 
-/// The clients of all members, the one with the latest error first.
-fn applications(snapshot: &Snapshot) -> Value {
-    let mut clients: BTreeMap<&str, Vec<&ClientActivity>> = BTreeMap::new();
-    for client in snapshot.activities().flat_map(|(_, activity)| &activity.clients) {
-        clients.entry(&client.client).or_default().push(client);
+/// The page shows ages, for which it needs the times as numbers.
+fn caller(row: &CallerRow) -> Value {
+    let mut view = json!(row);
+    view["is_application"] = row.kind.is_application().into();
+    view["kind"] = row.kind.to_string().into();
+    view["last_seen"] = json!(row.last_seen_at.map(|at| at.0));
+    for (index, error) in row.last_errors.iter().enumerate() {
+        view["last_errors"][index]["time"] = error.at.0.into();
     }
-    let mut rows: Vec<_> =
-        clients.into_iter().map(|(name, parts)| (name, last_errors(&parts), parts)).collect();
-    rows.sort_by_key(|(_, errors, _)| Reverse(errors.first().map(|error| error.at)));
-    let error = |error: &Operation| {
-        json!({
-            "at": error.at.0,
-            "operation": error.kind,
-            "member": error.by.to_string(),
-            "result": pkcs11_names::return_value(error.code),
-            "reason": error.reason,
-        })
-    };
-    let row = |(name, errors, parts): (&str, Vec<&Operation>, Vec<&ClientActivity>)| {
-        let sum =
-            |of: fn(&ClientActivity) -> u64| parts.iter().map(|part| of(part)).fold(0, u64::saturating_add);
-        json!({
-            "client": name.strip_prefix("client:").unwrap_or(name),
-            "operations": sum(|part| part.operations),
-            "errors": sum(|part| part.errors),
-            "last_seen": parts.iter().map(|part| part.last_seen.0).max(),
-            "last_errors": errors.into_iter().map(error).collect::<Value>(),
-        })
-    };
-    rows.into_iter().map(row).collect()
-}
-
-/// The latest different errors of a client at all members, newest first.
-fn last_errors<'a>(parts: &[&'a ClientActivity]) -> Vec<&'a Operation> {
-    let mut errors: Vec<&Operation> = parts.iter().flat_map(|part| &part.last_errors).collect();
-    errors.sort_by_key(|error| Reverse(error.at));
-    let mut seen = BTreeSet::new();
-    errors.retain(|error| seen.insert((error.kind.clone(), error.code)));
-    errors.truncate(limits::CLIENT_ERRORS_MAX);
-    errors
+    view
 }
 
 /// An event's latest occurrence, its sentence, and how often each member has logged it.
-type EventRow<'a> = (&'a LoggedEvent, String, BTreeMap<MemberId, usize>);
+type EventRow<'a> = (&'a LoggedEvent, Sentence, BTreeMap<MemberId, usize>);
 
 /// The different events of all members, newest first.
 fn events(snapshot: &Snapshot) -> Value {
@@ -213,13 +192,13 @@ fn events(snapshot: &Snapshot) -> Value {
     all.sort_by_key(|(_, event)| event.at);
     let mut rows: Vec<EventRow> = Vec::new();
     for (member, event) in all.into_iter().rev() {
-        let text = sentence(member, event);
-        match rows.iter_mut().find(|(latest, known, _)| latest.code == event.code && *known == text) {
+        let said = sentence(member, event);
+        match rows.iter_mut().find(|(latest, known, _)| latest.code == event.code && *known == said) {
             Some((.., counts)) => *counts.entry(member).or_default() += 1,
-            None => rows.push((event, text, [(member, 1)].into())),
+            None => rows.push((event, said, [(member, 1)].into())),
         }
     }
-    let row = |(event, text, counts): EventRow| {
+    let row = |(event, Sentence { subject, text }, counts): EventRow| {
         json!({
             "at": event.at.0,
             "code": event.code,
@@ -228,7 +207,8 @@ fn events(snapshot: &Snapshot) -> Value {
                 EventLevel::Warning => "warning",
                 EventLevel::Error => "error",
             },
-            "members": counts.keys().map(ToString::to_string).collect::<Value>(),
+            "member": subject,
+            "authors": counts.keys().map(ToString::to_string).collect::<Value>(),
             "message": text,
             "times": counts.values().max(),
         })
