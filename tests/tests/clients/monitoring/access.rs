@@ -10,7 +10,7 @@ use std::net::TcpStream;
 #[tokio::test]
 async fn data_needs_the_session_of_the_one_time_link() {
     let group = Group::form(&[Embedded]).await;
-    let dashboard = Dashboard::start(&group, "--socket", "a/sock").await;
+    let dashboard = Dashboard::start("--socket", &group.path("a/sock")).await;
     let (port, (base, token)) = (dashboard.port, dashboard.path_and_token());
     let send = |method: &str, page: &str, headers: &[&str], body: &str| {
         http(port, &format!("{method} {base}{page}"), headers, body).expect("answers")
@@ -23,6 +23,7 @@ async fn data_needs_the_session_of_the_one_time_link() {
 
     // None of these uses up the link.
     assert_eq!(send("GET", "state", &[], "").status, 401);
+    assert_eq!(send("POST", "search", &[], "\na").status, 401);
     assert_eq!(send("GET", "state", &[&format!("Cookie: keyraft_session={token}")], "").status, 401);
     assert_eq!(send("POST", "session", &[], &"0".repeat(token.len())).status, 401);
     assert_eq!(send("POST", "session", &[], &token.repeat(20)).status, 413);

@@ -13,9 +13,10 @@ use tempfile::TempDir;
 /// WebDriver's codes for keys.
 pub const TAB: char = '\u{e004}';
 pub const ENTER: char = '\u{e007}';
+pub const ESCAPE: char = '\u{e00c}';
 
-pub const DESKTOP: u32 = 1200;
-pub const PHONE: u32 = 360;
+const DESKTOP: u32 = 1200;
+const PHONE: u32 = 360;
 
 pub struct Browser {
     port: u16,
@@ -106,6 +107,31 @@ impl Browser {
         self.call("actions", &json!({"actions": [{"type": "key", "id": "keyboard", "actions": actions}]}));
     }
 
+    /// Replaces the text of an input field, key by key.
+    pub fn type_into(&self, selector: &str, text: &str) {
+        self.evaluate(&format!("[document.querySelector({selector:?})].map(field => [field.focus(), field.select()])"));
+        text.chars().for_each(|key| self.press(key));
+    }
+
+    /// The text of each element that matches.
+    pub fn texts(&self, selector: &str) -> Vec<String> {
+        let texts = self.evaluate(&format!("[...document.querySelectorAll({selector:?})].map(e => e.textContent)"));
+        serde_json::from_value(texts).expect("are texts")
+    }
+
+    /// Collects the texts that an element shows from now on, for [`Browser::recorded`].
+    pub fn record(&self, selector: &str) {
+        let node = format!("document.querySelector({selector:?})");
+        self.evaluate(&format!(
+            "window.recorded = new Set(), new MutationObserver(() => recorded.add({node}.innerText))
+                .observe({node}, {{childList: true, characterData: true, subtree: true}})"
+        ));
+    }
+
+    pub fn recorded(&self) -> Vec<String> {
+        serde_json::from_value(self.evaluate("[...window.recorded]")).expect("are texts")
+    }
+
     /// Presses Tab until the element with the focus matches.
     pub fn tab_to(&self, selector: &str) {
         let is_reached = (0..100).any(|_| {
@@ -116,15 +142,36 @@ impl Browser {
     }
 
     /// `scheme` is `light` or `dark`.
-    pub fn set_screen(&self, width: u32, scheme: &str) {
+    fn set_screen(&self, width: u32, scheme: &str) {
         let screen = json!({"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": width == PHONE});
         self.devtools("Emulation.setDeviceMetricsOverride", &screen);
         let features = [json!({"name": "prefers-color-scheme", "value": scheme})];
         self.devtools("Emulation.setEmulatedMedia", &json!({"features": features}));
     }
 
+/// The page fits the screen, and follows its theme. Takes screenshots for people to look at.
+pub fn check_layout(&self, state: &str) {
+    for (width, device, scheme) in [
+        (PHONE, "phone", "dark"),
+        (PHONE, "phone", "light"),
+        (DESKTOP, "desktop", "dark"),
+        (DESKTOP, "desktop", "light"),
+    ] {
+        self.set_screen(width, scheme);
+        self.screenshot(&format!("{state}-{device}-{scheme}"));
+        let needed = self.evaluate("document.documentElement.scrollWidth").as_u64().expect("is a number");
+        assert!(needed <= u64::from(width), "{state} needs {needed} pixels on a {device}");
+        let small = "[...document.querySelectorAll('a, button')]
+            .filter(e => e.checkVisibility() && e.getBoundingClientRect().height < 44).map(e => e.textContent)";
+        assert!(width != PHONE || self.evaluate(small) == json!([]), "too small for a finger: {}", self.evaluate(small));
+        let is_dark =
+            self.evaluate("getComputedStyle(document.body).backgroundColor.match(/\\d+/)[0] < 128");
+        assert_eq!(is_dark, scheme == "dark");
+    }
+}
+
     /// Writes a picture of the whole page to target/tmp/dashboard.
-    pub fn screenshot(&self, name: &str) {
+    fn screenshot(&self, name: &str) {
         let size = self.devtools("Page.getLayoutMetrics", &json!({}))["cssContentSize"].take();
         let clip = json!({"x": 0, "y": 0, "width": size["width"], "height": size["height"], "scale": 1});
         let picture =

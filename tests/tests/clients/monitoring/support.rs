@@ -1,14 +1,17 @@
 //! Background processes, and a minimal HTTP client that can send any header.
 
 use keyraft_tests::group::program;
-use keyraft_tests::{Group, STEP_LIMIT, eventually};
+use keyraft_tests::{STEP_LIMIT, eventually};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
+
+pub const HOSTILE_LABEL: &str = "<img src=x onerror=\"document.title='taken'\"></td><script>alert(1)</script>";
 
 /// A process that ends with its children when this is dropped.
 pub struct Process(Child);
@@ -36,12 +39,12 @@ pub struct Dashboard {
 }
 
 impl Dashboard {
-    /// `option` and `path` say how it reaches the group: `--socket` or `--operator`.
-    pub async fn start(group: &Group, option: &str, path: &str) -> Self {
-        let output = group.path(&format!("dashboard{option}"));
+    /// `option` and `path` say how it reaches the group: `--socket`, `--config` or `--operator`.
+    pub async fn start(option: &str, path: &Path) -> Self {
+        let output = tempfile::NamedTempFile::new().expect("creates a file");
         let mut command = Command::new(program());
-        command.arg(option).arg(group.path(path)).args(["--json", "dashboard"]);
-        let process = Process::start(command.stdout(File::create(&output).expect("creates a file")));
+        command.arg(option).arg(path).args(["--json", "dashboard"]);
+        let process = Process::start(command.stdout(output.reopen().expect("opens")));
         let printed: Value = eventually(async || {
             serde_json::from_slice(&fs::read(&output).expect("reads"))
                 .map_err(|error| format!("no link: {error}"))
@@ -57,6 +60,16 @@ impl Dashboard {
             self.link.strip_prefix(&format!("http://127.0.0.1:{}", self.port)).expect("is on loopback");
         rest.split_once("#token=").expect("has a token")
     }
+}
+
+/// Runs a command as a user would paste it into a shell, and returns its output.
+pub fn paste(command: &str, dir: &Path) -> String {
+    let path = format!("{}:/usr/bin:/bin", program().parent().expect("is in a directory").display());
+    let output = Command::new("sh").args(["-c", command]).env("PATH", path).current_dir(dir).output().expect("runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    // A group that lacks a member is degraded.
+    assert!(matches!(output.status.code(), Some(0 | 11)), "{command}: {text}");
+    text
 }
 
 #[derive(Debug)]
