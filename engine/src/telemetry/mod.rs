@@ -32,7 +32,8 @@ static EVENTS: LazyLock<Ring<LoggedEvent>> = LazyLock::new(|| Ring::new(limits::
 
 /// The message and the fields of an event together, bytes. The events of the largest group must fit into one frame.
 pub const EVENT_MAX_BYTES: usize = 2048;
-const _: () = assert!(limits::MEMBERS_MAX * limits::RECENT_EVENTS_MAX * EVENT_MAX_BYTES < limits::FRAME_MAX_BYTES);
+const _: () =
+    assert!(limits::MEMBERS_MAX * limits::RECENT_EVENTS_MAX * EVENT_MAX_BYTES < limits::FRAME_MAX_BYTES);
 
 /// Remembers an event.
 pub fn record_event(event: LoggedEvent) {

@@ -166,7 +166,11 @@ pub async fn supervise(socket: &Path, open_timeout: Duration) -> Result<u8> {
 }
 
 /// Waits for the end of the process, and forwards signals. Returns true if there was one.
-async fn wait_for_end(child: &mut Child, signals: &mut StopSignals, note: &mut Option<RestartNote>) -> std::io::Result<(ProcessEnd, bool)> {
+async fn wait_for_end(
+    child: &mut Child,
+    signals: &mut StopSignals,
+    note: &mut Option<RestartNote>,
+) -> std::io::Result<(ProcessEnd, bool)> {
     let mut stopping = false;
     loop {
         tokio::select! {

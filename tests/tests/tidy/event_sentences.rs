@@ -27,7 +27,8 @@ fn every_event_is_a_sentence() {
             let message: String =
                 message.split(['{', '}']).step_by(2).collect::<Vec<_>>().join("some other words");
             let text = shown(*event.expect(&path), &message, &fields.join(" ")).text;
-            let is_internal = ["Internal", "::", "panick", "KR1", "`", "his member"].iter().any(|name| text.contains(name));
+            let is_internal =
+                ["Internal", "::", "panick", "KR1", "`", "his member"].iter().any(|name| text.contains(name));
             if is_internal || text.split(' ').count() < 3 || !text.ends_with('.') {
                 problems.push(format!("{path}: {text}"));
             }
@@ -42,21 +43,46 @@ fn every_event_is_a_sentence() {
 fn fields_become_words_and_members_are_named() {
     use Event::*;
     for (event, message, fields, expected) in [
-        (JoinedInSync, "", "command=ReachInSync m4 #149", "m4: m4 has joined the in-sync set, and serves keys."),
-        (LeftInSync, "", "command=LeaveInSync m2 (no answer)", "m2: m2 has left the in-sync set. Reason: no answer."),
+        (
+            JoinedInSync,
+            "",
+            "command=ReachInSync m4 #149",
+            "m4: m4 has joined the in-sync set, and serves keys.",
+        ),
+        (
+            LeftInSync,
+            "",
+            "command=LeaveInSync m2 (no answer)",
+            "m2: m2 has left the in-sync set. Reason: no answer.",
+        ),
         (
             ConnectionRefused,
             "it happened",
             "member=None from=192.0.2.1:4711 why=too old",
             "m1: It happened (from 192.0.2.1). Reason: too old.",
         ),
-        (TokenNotProved, "it happened", "member=Some(m2) caller=Member { id: 2 }", "m1: It happened (member m2)."),
+        (
+            TokenNotProved,
+            "it happened",
+            "member=Some(m2) caller=Member { id: 2 }",
+            "m1: It happened (member m2).",
+        ),
         (MemberReady, "", "member=m1 socket=/run/s", "m1: m1 is ready, and its socket answers."),
         (BecamePrimary, "this member is the primary", "member=m1", "m1: m1 is the primary."),
         (PrimaryChanged, "the primary is now m3 ('c')", "primary=m3", "m3: The primary is now m3 ('c')."),
-        (ConnectFailed, "", "to=m12 why=refused", "m12: m1 cannot connect to m12, and keeps trying. Reason: refused."),
+        (
+            ConnectFailed,
+            "",
+            "to=m12 why=refused",
+            "m12: m1 cannot connect to m12, and keeps trying. Reason: refused.",
+        ),
         (VoterPromoted, "a member is now a voter", "member=m4", "m4: m4 is now a voter."),
-        (VoterDemoted, "a voter is lost: another member votes", "member=m4", "m4: m4 is lost: another member votes."),
+        (
+            VoterDemoted,
+            "a voter is lost: another member votes",
+            "member=m4",
+            "m4: m4 is lost: another member votes.",
+        ),
     ] {
         let Sentence { subject, text } = shown(event, message, fields);
         assert_eq!(format!("{subject}: {text}"), expected);

@@ -44,7 +44,8 @@ pub(super) struct Remembered {
 impl Remembered {
     pub fn of(report: &StatusReport, home: MemberId) -> Self {
         let rows = report.facts.members.iter();
-        let members = rows.map(|row| (row.member.member, row.display_name(), row.member.address.clone())).collect();
+        let members =
+            rows.map(|row| (row.member.member, row.display_name(), row.member.address.clone())).collect();
         Self { id: report.facts.status.group, home, members, installation: report.installation.clone() }
     }
 
@@ -57,10 +58,15 @@ impl Remembered {
     pub fn detour(&self, absence: &Absence, snapshot: &Snapshot) -> String {
         let (home, other) = (self.name(self.home), self.name(snapshot.report.facts.status.answered_by));
         let limit = match snapshot.is_limited {
-            true => " It was asked as this machine's application, which learns only which members are in sync.",
+            true => {
+                " It was asked as this machine's application, which learns only which members are in sync."
+            }
             false => "",
         };
-        format!("The dashboard was started at {home}, which {}. This page is from {other}.{limit}", absence.words())
+        format!(
+            "The dashboard was started at {home}, which {}. This page is from {other}.{limit}",
+            absence.words()
+        )
     }
 
     /// How to get the home member back, and how to see the group meanwhile.
@@ -68,9 +74,10 @@ impl Remembered {
         let home = self.name(self.home);
         let own = match absence {
             Absence::Stopped => Some(self.start(self.home)),
-            Absence::Hangs => {
-                Some(step(format!("The process of {home} exists. Check its machine and its log, then restart it."), None))
-            }
+            Absence::Hangs => Some(step(
+                format!("The process of {home} exists. Check its machine and its log, then restart it."),
+                None,
+            )),
             Absence::Restarting(reason) => Some(step(
                 format!("{home} is started again by itself. Its last attempt ended with: {reason}"),
                 None,
@@ -112,8 +119,10 @@ impl Outage {
         let Self { error, absence, group } = self;
         let (title, reason, steps) = match absence {
             _ if error.exit == Exit::Refused => {
-                let text = "On a member's machine, see whether this operator was removed or suspended.".into();
-                let steps = vec![step(text, Some(group.installation.on_machine(group.home, "operator list")))];
+                let text =
+                    "On a member's machine, see whether this operator was removed or suspended.".into();
+                let steps =
+                    vec![step(text, Some(group.installation.on_machine(group.home, "operator list")))];
                 ("The group refuses this dashboard's operator".into(), Some(&error.message), steps)
             }
             Some(absence) => {
@@ -125,7 +134,11 @@ impl Outage {
                 let all = Vec::from_iter(group.members.iter().map(text)).join(", ");
                 let network = step(format!("Check the network from here to {all}."), None);
                 let starts = group.members.iter().take(OTHERS_NAMED_MAX).map(|(id, ..)| group.start(*id));
-                ("No member answers".into(), Some(&error.message), std::iter::once(network).chain(starts).collect())
+                (
+                    "No member answers".into(),
+                    Some(&error.message),
+                    std::iter::once(network).chain(starts).collect(),
+                )
             }
         };
         json!({"title": title, "reason": reason, "steps": steps})

@@ -104,7 +104,8 @@ fn with_ids(text: &str, author: &str, subject: &str) -> String {
         text = text.replacen(start, author, 1);
     }
     let is_named = text.split(|c: char| !c.is_ascii_alphanumeric()).any(|word| word == subject);
-    let unnamed = ["A member", "a member", "a voter", "another member"].into_iter().find(|words| text.contains(words));
+    let unnamed =
+        ["A member", "a member", "a voter", "another member"].into_iter().find(|words| text.contains(words));
     match unnamed {
         Some(words) if !is_named && subject != author => text.replacen(words, subject, 1),
         _ => text,
@@ -151,7 +152,9 @@ const EVENTS: &str = include_str!("../../../../docs/reference/events.md");
 /// Its texts have code between backquotes. None for an unknown code.
 pub(super) fn explanation(code: &str) -> Option<Value> {
     let [code, name, meaning, remedy] = row(code)?;
-    Some(json!({"code": code, "name": name, "meaning": name_documents(meaning), "remedy": name_documents(remedy)}))
+    Some(
+        json!({"code": code, "name": name, "meaning": name_documents(meaning), "remedy": name_documents(remedy)}),
+    )
 }
 
 /// The first sentence of an event's meaning, without its full stop.

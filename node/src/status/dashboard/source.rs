@@ -80,7 +80,8 @@ impl Source {
 
     pub async fn search(&self, text: &str, partition: Option<&Name>) -> Result<FoundObjects> {
         let member = self.memory.lock().current.clone();
-        let search = async { Ok(Requests::new(&member, REQUEST_TIMEOUT).find_objects(text, partition).await?) };
+        let search =
+            async { Ok(Requests::new(&member, REQUEST_TIMEOUT).find_objects(text, partition).await?) };
         in_time(REFRESH_TIMEOUT, search).await
     }
 
@@ -96,7 +97,8 @@ impl Source {
         let mut snapshot = match (neighbour, &at_home) {
             (Some((neighbour, _)), _) => {
                 // The commands of the advice must not ask the lost member.
-                let snapshot = Snapshot::fetch(&neighbour, self.invocation.at_socket(neighbour.path())).await?;
+                let snapshot =
+                    Snapshot::fetch(&neighbour, self.invocation.at_socket(neighbour.path())).await?;
                 self.remember(&snapshot, &neighbour, false);
                 snapshot
             }

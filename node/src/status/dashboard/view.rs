@@ -9,7 +9,8 @@ use keyraft_core::domain::{MemberId, Resource, ServingRole};
 use keyraft_core::limits;
 use keyraft_core::names::quoted;
 use keyraft_protocol::{
-    CoverageCell, CoverageState, EventLevel, FoundObject, FoundObjects, LoggedEvent, PartitionRow, Percentiles,
+    CoverageCell, CoverageState, EventLevel, FoundObject, FoundObjects, LoggedEvent, PartitionRow,
+    Percentiles,
 };
 use serde_json::{Value, json};
 use std::cmp::Reverse;

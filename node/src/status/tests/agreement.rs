@@ -5,7 +5,7 @@ use crate::status::dashboard::snapshot::Snapshot;
 use crate::status::dashboard::view::view as dashboard;
 use keyraft::Verdict;
 use keyraft_engine::telemetry::{OwnStatus, status_metrics};
-use keyraft_protocol::{ApiError, BackupStatus, CoverageGaps, FailureKind, ScrubStatus, Standing};
+use keyraft_protocol::{ApiError, BackupStatus, FailureKind, ScrubStatus, Standing};
 use serde_json::Value;
 
 const BACKUP: BackupStatus =
@@ -61,8 +61,7 @@ fn text_json_library_and_dashboard_agree() {
         let (group, reports, details) = answers(change);
         let result = assess(&group, Some(&reports), details);
         let (CommandOutput { text, json, .. }, library) = (show(&result), result.to_status());
-        let (activity, partitions, gaps) = (Ok(Vec::new()), Ok(Vec::new()), Ok(CoverageGaps::default()));
-        let page = dashboard(&Snapshot { report: result, activity, partitions, gaps });
+        let page = dashboard(&Snapshot::of(result));
 
         let (start, in_json, on_page) = match verdict {
             Verdict::Ok => ("OK:", "ok", "ok"),

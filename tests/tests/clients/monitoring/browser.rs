@@ -109,13 +109,16 @@ impl Browser {
 
     /// Replaces the text of an input field, key by key.
     pub fn type_into(&self, selector: &str, text: &str) {
-        self.evaluate(&format!("[document.querySelector({selector:?})].map(field => [field.focus(), field.select()])"));
+        self.evaluate(&format!(
+            "[document.querySelector({selector:?})].map(field => [field.focus(), field.select()])"
+        ));
         text.chars().for_each(|key| self.press(key));
     }
 
     /// The text of each element that matches.
     pub fn texts(&self, selector: &str) -> Vec<String> {
-        let texts = self.evaluate(&format!("[...document.querySelectorAll({selector:?})].map(e => e.textContent)"));
+        let texts =
+            self.evaluate(&format!("[...document.querySelectorAll({selector:?})].map(e => e.textContent)"));
         serde_json::from_value(texts).expect("are texts")
     }
 
@@ -149,26 +152,30 @@ impl Browser {
         self.devtools("Emulation.setEmulatedMedia", &json!({"features": features}));
     }
 
-/// The page fits the screen, and follows its theme. Takes screenshots for people to look at.
-pub fn check_layout(&self, state: &str) {
-    for (width, device, scheme) in [
-        (PHONE, "phone", "dark"),
-        (PHONE, "phone", "light"),
-        (DESKTOP, "desktop", "dark"),
-        (DESKTOP, "desktop", "light"),
-    ] {
-        self.set_screen(width, scheme);
-        self.screenshot(&format!("{state}-{device}-{scheme}"));
-        let needed = self.evaluate("document.documentElement.scrollWidth").as_u64().expect("is a number");
-        assert!(needed <= u64::from(width), "{state} needs {needed} pixels on a {device}");
-        let small = "[...document.querySelectorAll('a, button')]
+    /// The page fits the screen, and follows its theme. Takes screenshots for people to look at.
+    pub fn check_layout(&self, state: &str) {
+        for (width, device, scheme) in [
+            (PHONE, "phone", "dark"),
+            (PHONE, "phone", "light"),
+            (DESKTOP, "desktop", "dark"),
+            (DESKTOP, "desktop", "light"),
+        ] {
+            self.set_screen(width, scheme);
+            self.screenshot(&format!("{state}-{device}-{scheme}"));
+            let needed = self.evaluate("document.documentElement.scrollWidth").as_u64().expect("is a number");
+            assert!(needed <= u64::from(width), "{state} needs {needed} pixels on a {device}");
+            let small = "[...document.querySelectorAll('a, button')]
             .filter(e => e.checkVisibility() && e.getBoundingClientRect().height < 44).map(e => e.textContent)";
-        assert!(width != PHONE || self.evaluate(small) == json!([]), "too small for a finger: {}", self.evaluate(small));
-        let is_dark =
-            self.evaluate("getComputedStyle(document.body).backgroundColor.match(/\\d+/)[0] < 128");
-        assert_eq!(is_dark, scheme == "dark");
+            assert!(
+                width != PHONE || self.evaluate(small) == json!([]),
+                "too small for a finger: {}",
+                self.evaluate(small)
+            );
+            let is_dark =
+                self.evaluate("getComputedStyle(document.body).backgroundColor.match(/\\d+/)[0] < 128");
+            assert_eq!(is_dark, scheme == "dark");
+        }
     }
-}
 
     /// Writes a picture of the whole page to target/tmp/dashboard.
     fn screenshot(&self, name: &str) {

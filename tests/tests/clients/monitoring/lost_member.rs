@@ -44,7 +44,10 @@ async fn advice(browser: &Browser, words: &str) -> String {
 
 fn assert_no_false_alarm(browser: &Browser) {
     for text in browser.recorded() {
-        assert!(!["No quorum", "Down", "Start m2", "Start m3"].iter().any(|alarm| text.contains(alarm)), "{text}");
+        assert!(
+            !["No quorum", "Down", "Start m2", "Start m3"].iter().any(|alarm| text.contains(alarm)),
+            "{text}"
+        );
     }
 }
 
@@ -53,7 +56,8 @@ async fn page_of_a_demo_goes_on_at_another_socket() {
     let dir = tempfile::tempdir_in("/tmp").expect("creates a directory");
     let demo = Demo(dir.path().join("my demo"));
     assert!(demo.run("--start"));
-    let keyraft = |arguments: &str| paste(&format!("keyraft --socket 'my demo/b/sock' {arguments}"), dir.path());
+    let keyraft =
+        |arguments: &str| paste(&format!("keyraft --socket 'my demo/b/sock' {arguments}"), dir.path());
     keyraft("step-down --to m2");
     keyraft("key create ec:p256 --label web");
     let dashboard = Dashboard::start("--socket", &demo.0.join("a/sock")).await;
@@ -135,7 +139,8 @@ async fn page_goes_on_with_the_client_of_its_machine() {
     browser.open(&dashboard.link);
     browser.wait_for("#health", &["All is well"]).await;
     group.kill(0);
-    let parts = ["Degraded", "keys can be used and changed", "as this machine's application", "a/keyraft.toml serve"];
+    let parts =
+        ["Degraded", "keys can be used and changed", "as this machine's application", "a/keyraft.toml serve"];
     browser.wait_for("#health", &parts).await;
     browser.wait_for("#members [data-key=m1]", &["no answer"]).await;
     browser.wait_for("#members [data-key=m2]", &["in sync"]).await;
@@ -156,7 +161,9 @@ async fn page_says_that_its_operator_was_removed() {
     browser.open(&dashboard.link);
     browser.wait_for("#health", &["1 of 1 members"]).await;
     group.json(0, &["operator", "remove", "watch"]).await;
-    let page = browser.wait_for("body", &["The group refuses this dashboard's operator", "'watch'", "removed"]).await;
+    let page = browser
+        .wait_for("body", &["The group refuses this dashboard's operator", "'watch'", "removed"])
+        .await;
     assert!(!page.contains("in sync"), "{page}");
     assert!(!paste(&advice(&browser, "operator list").await, Path::new("/")).contains("watch"));
 }

@@ -2,10 +2,10 @@
 
 use super::browser::{Browser, ENTER, ESCAPE};
 use super::support::{Dashboard, HOSTILE_LABEL};
+use keyraft_tests::Group;
 use keyraft_tests::TokenKind::{Embedded, Shim};
 use keyraft_tests::clients::set_user_pin;
 use keyraft_tests::test_application::TestApplication;
-use keyraft_tests::Group;
 use serde_json::json;
 
 #[tokio::test]
@@ -80,7 +80,8 @@ async fn start_application(group: &Group) -> TestApplication {
 }
 
 async fn shows_a_healthy_group(browser: &Browser) {
-    let health = browser.wait_for("#health", &["Working, but needs attention", "3 of 3 members are in sync"]).await;
+    let health =
+        browser.wait_for("#health", &["Working, but needs attention", "3 of 3 members are in sync"]).await;
     assert!(!health.contains("What to do"), "{health}");
     assert_eq!(browser.evaluate("location.hash + document.cookie"), "", "scripts can read a secret");
     browser.wait_for("#health", &["only m1, m2 can use", "CKM_ECDSA_SHA"]).await;
@@ -122,7 +123,11 @@ async fn works_by_keyboard(group: &Group, browser: &Browser) {
     browser.wait_for("#explanation", &["KR1304 ClientCertified", "What to do"]).await;
     browser.press(ESCAPE);
     let is_in_view = "(box => box.top >= 0 && box.bottom <= innerHeight + 1)(document.activeElement.getBoundingClientRect())";
-    assert_eq!((browser.evaluate(focused), browser.evaluate(is_in_view)), (event, json!(true)), "the place is lost");
+    assert_eq!(
+        (browser.evaluate(focused), browser.evaluate(is_in_view)),
+        (event, json!(true)),
+        "the place is lost"
+    );
     browser.press(ENTER);
     browser.wait_for("#explanation", &["KR1304"]).await;
     browser.check_layout("explanation");

@@ -9,7 +9,8 @@ use keyraft_tests::{Group, eventually};
 use serde_json::json;
 
 async fn open(group: &Group) -> (Dashboard, Browser) {
-    let (dashboard, browser) = (Dashboard::start("--socket", &group.path("a/sock")).await, Browser::start().await);
+    let (dashboard, browser) =
+        (Dashboard::start("--socket", &group.path("a/sock")).await, Browser::start().await);
     browser.open(&dashboard.link);
     browser.wait_for("#updated", &["from m1"]).await;
     (dashboard, browser)
@@ -41,7 +42,8 @@ async fn keys_rings_and_values_are_found_without_their_content() {
     browser.wait_for("#keys", &["shop key ring with 2 versions"]).await;
     browser.type_into("#name", "db");
     browser.wait_for("#keys", &["shop/db-password", "shop value"]).await;
-    let raw = browser.evaluate("fetch('search', {method: 'POST', body: '\\n'}).then(answer => answer.text())");
+    let raw =
+        browser.evaluate("fetch('search', {method: 'POST', body: '\\n'}).then(answer => answer.text())");
     let raw = raw.as_str().expect("is text");
     assert!(raw.contains("db-password") && !raw.contains("horse"), "{raw}");
     browser.type_into("#name", "<img");
@@ -91,7 +93,9 @@ async fn page_is_not_green_while_somebody_has_to_act() {
     for label in ["old", "older"] {
         keyraft(&group, &format!("key create aes:256 --label {label}"));
     }
-    browser.wait_for("#health.warning", &["needs attention", "2 keys are in no backup", "backup create"]).await;
+    browser
+        .wait_for("#health.warning", &["needs attention", "2 keys are in no backup", "backup create"])
+        .await;
     paste(&browser.texts("#health code")[0], &group.path(""));
     browser.wait_for("#health.good", &["All is well"]).await;
 
@@ -114,7 +118,8 @@ async fn page_is_not_green_while_somebody_has_to_act() {
     group.wait_count_in_sync(2).await;
     assert_eq!(group.run(0, &["key", "delete", "old"]).await.code, 17);
     browser.wait_for("#revocations", &["c m3"]).await;
-    let shown = "[...document.querySelectorAll('section:not([hidden])')].slice(0, 3).map(section => section.id)";
+    let shown =
+        "[...document.querySelectorAll('section:not([hidden])')].slice(0, 3).map(section => section.id)";
     assert_eq!(browser.evaluate(shown), json!(["health", "revocations", "tolerance"]));
     browser.check_layout("not-final");
     group.start(2).await;

@@ -11,7 +11,8 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-pub const HOSTILE_LABEL: &str = "<img src=x onerror=\"document.title='taken'\"></td><script>alert(1)</script>";
+pub const HOSTILE_LABEL: &str =
+    "<img src=x onerror=\"document.title='taken'\"></td><script>alert(1)</script>";
 
 /// A process that ends with its children when this is dropped.
 pub struct Process(Child);
@@ -65,7 +66,8 @@ impl Dashboard {
 /// Runs a command as a user would paste it into a shell, and returns its output.
 pub fn paste(command: &str, dir: &Path) -> String {
     let path = format!("{}:/usr/bin:/bin", program().parent().expect("is in a directory").display());
-    let output = Command::new("sh").args(["-c", command]).env("PATH", path).current_dir(dir).output().expect("runs");
+    let output =
+        Command::new("sh").args(["-c", command]).env("PATH", path).current_dir(dir).output().expect("runs");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     // A group that lacks a member is degraded.
     assert!(matches!(output.status.code(), Some(0 | 11)), "{command}: {text}");

@@ -21,7 +21,7 @@ export const steps = (all) => list("What to do", all.map((step) => h("li", h("p"
 
 export function health(state) {
   const lines = [...state.findings.map((text) => h("li", text)), ...state.notes.map((text) => h("li.muted", text))];
-  if (state.backup && !state.attention.some(({ kind }) => kind.includes("backup") || kind.includes("backed"))) {
+  if (state.backup && !state.attention.some(({ kind }) => kind.endsWith("backup"))) {
     lines.push(h("li.muted", state.backup));
   }
   // The headline replaces the first words.
@@ -32,7 +32,8 @@ export function health(state) {
     state.detour && h("p.summary", h("strong", state.detour)),
     lines.length > 0 && h("ul.findings", lines),
     steps(state.steps),
-    list("Needs attention", state.attention.map(item)),
+    // These two kinds have the next sections.
+    list("Needs attention", state.attention.filter(({ kind }) => kind !== "approval" && kind !== "revocation").map(item)),
   ];
 }
 

@@ -14,12 +14,7 @@ fn changed(size: u64, details: Details, change: impl Fn(&mut GroupStatus, &mut [
     let mut reports =
         Vec::from_iter((1..=size).map(|id| health(id, Some(report(TokenHealth::Healthy, &[])))));
     change(&mut group, &mut reports);
-    Snapshot {
-        report: assess(&group, Some(&reports), details),
-        activity: Ok(Vec::new()),
-        partitions: Ok(Vec::new()),
-        gaps: Ok(CoverageGaps::default()),
-    }
+    Snapshot::of(assess(&group, Some(&reports), details))
 }
 
 fn snapshot(size: u64) -> Snapshot {
@@ -87,29 +82,36 @@ fn relayed_load_counts_for_the_member_that_executes_it() {
 }
 
 #[test]
-fn repeated_event_is_shown_once() {
-    let event = |at, code: &str| LoggedEvent {
+fn events_are_merged_only_if_they_say_the_same_about_one_member() {
+    let event = |at, code: &str, message: &str, fields: &str| LoggedEvent {
         at: UnixMillis(at),
         code: code.into(),
         level: EventLevel::Info,
-        message: "text".into(),
-        fields: String::new(),
+        message: message.into(),
+        fields: fields.into(),
     };
+    let elected = |at| event(at, "KR1001", "this member is the primary", "");
+    let follows = |at| event(at, "KR1002", "the primary is now m3", "primary=m3");
     let activity =
         |member, events| (MemberId(member), Some(MemberActivity { events, ..MemberActivity::default() }));
     let mut snapshot = snapshot(3);
     snapshot.activity = Ok(vec![
-        activity(1, vec![event(100, "KR1002"), event(150, "KR1103"), event(5_000, "KR1002")]),
-        activity(2, vec![event(200, "KR1002")]),
+        activity(1, vec![follows(100), elected(150), follows(5_000)]),
+        activity(2, vec![elected(170), follows(200)]),
     ]);
     let events = events(&snapshot);
     let rows: Value = events
         .as_array()
         .expect("a list")
         .iter()
-        .map(|row| json!([row["code"], row["members"], row["times"], row["at"]]))
+        .map(|row| json!([row["member"], row["message"], row["authors"], row["times"], row["at"]]))
         .collect();
-    assert_eq!(rows, json!([["KR1002", ["m1", "m2"], 2, 5_000], ["KR1103", ["m1"], 1, 150]]));
+    let expected = json!([
+        ["m3", "The primary is now m3.", ["m1", "m2"], 2, 5_000],
+        ["m2", "m2 is the primary.", ["m2"], 1, 170],
+        ["m1", "m1 is the primary.", ["m1"], 1, 150],
+    ]);
+    assert_eq!(rows, expected);
 }
 
 #[test]
