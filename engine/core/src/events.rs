@@ -373,6 +373,8 @@ events! {
     AuditHeadNotStored = "2605";
     /// An old file of the audit log cannot be deleted.
     AuditNotDeleted = "2606";
+    /// The audit log of a member that leaves, or has left, could not be copied.
+    AuditNotCopied = "2607";
 
     // 27: the library
     /// A key of the group could not sign for rustls or rcgen.

@@ -43,6 +43,7 @@ impl Own<'_> {
             R::Operator(call) => self.partitions.contains(&call.at.partition),
             R::OwnList(OwnListRequest::Objects { partition, .. })
             | R::Audit(AuditRequest::RecordedUses(partition, _)) => self.partitions.contains(partition),
+            R::Audit(AuditRequest::Search(search)) => self.partitions.contains(&search.partition),
             R::CompareAndSet(request) => self.has_object(request.object),
             R::SetPin { partition, .. } => self.has_partition(partition),
             R::AddClient { .. } => self.partitions.contains(&PartitionId::DEFAULT),

@@ -1,10 +1,11 @@
 //! The heads of audit logs, which members hold for each other, and the requests that read these logs.
 
-use crate::declaration::{diagnostic, listing, requests};
+use crate::declaration::{diagnostic, listing, primary_read, read, requests};
 use crate::{RequestInfo, Senders};
-use keyraft_core::domain::Feature::Base;
+use keyraft_core::domain::Feature::{self, Base};
 use keyraft_core::domain::{MemberId, ObjectId, PartitionId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 
 macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($others)*
@@ -70,6 +71,26 @@ requests! {
 
         /// Reads a member's file from this byte on.
         Read(member: MemberId, file: AuditFileName, offset: u64) => listing(Base).in_conflict(true);
+
+        /// Asks a member what it keeps of the logs of former members.
+        Former(holder: MemberId) => listing(Feature::FormerAuditLogs).in_conflict(true);
+
+        /// Lists the files that a member keeps of a former member's log.
+        FormerFiles(holder: MemberId, of: MemberId) => listing(Feature::FormerAuditLogs).in_conflict(true);
+
+        /// Reads one of them from this byte on.
+        FormerRead(holder: MemberId, of: MemberId, file: AuditFileName, offset: u64) =>
+            listing(Feature::FormerAuditLogs).in_conflict(true);
+
+        /// Lets the primary copy the log of a member that is about to be removed, so that the removal only has to copy the
+        /// last records. For a removed member, it asks whether the primary has the log.
+        HandOver(member: MemberId) => primary_read(Feature::FormerAuditLogs);
+
+        /// The primary is about to remove the receiver, which ends its log, and lists its files.
+        Close => read(Feature::FormerAuditLogs).sent_by(Senders::Members);
+
+        /// Lets a member verify a log and search it, for an operator that may not read it.
+        Search(search: Box<AuditSearch>) => listing(Feature::FormerAuditLogs);
     }
 }
 
@@ -86,6 +107,43 @@ pub enum AuditAnswer {
     Deleted,
     /// Why the member cannot be asked. An error would make the caller try the other members.
     Unavailable(String),
+    /// The answer to Former.
+    Former(FormerAuditLogs),
+    /// The work of HandOver or Search takes longer than one request, which has to be repeated.
+    Unfinished,
+    /// The answer to HandOver.
+    HandedOver,
+    /// The answer to Search. It is JSON, as the records in it are.
+    Excerpt(String),
+}
+
+/// What a member keeps of the logs of former members.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FormerAuditLogs {
+    /// The members whose files it has.
+    pub logs: Vec<MemberId>,
+    /// Also of those whose files nobody has.
+    pub heads: Vec<(MemberId, HeldAuditHeads)>,
+    /// False while a removal is about to add a log.
+    pub is_settled: bool,
+}
+
+/// A search of one log for a signature of one key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AuditSearch {
+    /// Equal in the repetitions of the request.
+    pub nonce: u64,
+    /// The member that searches.
+    pub holder: MemberId,
+    /// That member, or a former one whose log it keeps.
+    pub of: MemberId,
+    /// The partition that has the key.
+    pub partition: PartitionId,
+    pub key: ObjectId,
+    /// The values that `signature_sha256` can have.
+    pub signatures: BTreeSet<String>,
+    /// The same for `data_sha256`, if the data is known.
+    pub data: Option<BTreeSet<String>>,
 }
 
 /// Whose uses a partition records, whatever the option `audit_uses` says.
@@ -109,7 +167,7 @@ pub struct AuditListing {
 }
 
 /// Names a file of an audit log.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AuditFileName {
     /// The share whose older records it keeps. None for a file of the chain.
     pub share: Option<String>,

@@ -51,7 +51,7 @@ pub use access::{
 pub use approvals::{ApprovalAnswer, ApprovalCall, ApprovalRow, Guarded, GuardedCall};
 pub use audit::{
     AuditAnswer, AuditDetails, AuditFileName, AuditHead, AuditHeadRequest, AuditHeadUpdate, AuditListing,
-    AuditRequest, HeldAuditHeads, RecordedUses,
+    AuditRequest, AuditSearch, FormerAuditLogs, HeldAuditHeads, RecordedUses,
 };
 pub use backups::restore::{KeyRestoreRequest, RestoreSource, RestoreTarget};
 pub use backups::{

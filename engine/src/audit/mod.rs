@@ -41,6 +41,9 @@
 //! recorded: the key may have older copies, and an isolated member may have missed a setting. So the member that
 //! answers writes one record for each key and day, which says whether it records the key's signatures.
 //!
+//! **A log is copied when its member leaves, and not while it is written.** Copying every record to every member would
+//! multiply the disk and the work of each signature. So a disk that is lost takes its log with it.
+//!
 //! **No logging library.** Rolling appenders neither sync, nor report which records are on disk, nor take back a failed
 //! write. The invariants above need all three.
 
@@ -50,12 +53,14 @@ mod task; // writes the log, and exchanges its head
 #[cfg(test)]
 mod tests;
 
+pub use chain::export::{ExportedLog, read_export};
 pub use chain::files::{AuditFile, FileContent, directory, list_files};
 pub use chain::gaps::{Gap, GapKind, GapSearch};
 pub use chain::heads::HeadFile;
-pub use chain::reader::{Line, LogFiles, merge_by_time, read_log};
+pub use chain::reader::{Line, LogFiles, merge_by_time, merge_copies, read_log};
 pub use chain::record::{Class, Outcome, Record, sha256_hex, share};
-pub use chain::verify::{Verification, continues, verify};
+pub use chain::search::{Evidence, Excerpt, Search};
+pub use chain::verify::{Holders, Verification, continues, verify};
 pub use chain::writer::Writer;
 pub(crate) use recording::AuditedRequest;
 pub(crate) use recording::requests::{add_answer, describe_call, describe_request, describe_values};
@@ -107,6 +112,8 @@ pub(crate) struct AuditLog {
     published: Mutex<BTreeMap<MemberId, AuditHead>>,
     /// The heads of the other members' logs.
     held: Arc<tokio::sync::Mutex<HeadFile>>,
+    former: task::hand_over::FormerLogs,
+    searches: tokio::sync::Mutex<task::search::Searches>,
     warnings: LogThrottle<Event>,
     /// The open connections whose login by certificate is recorded.
     certificate_logins: Mutex<BTreeSet<ConnectionId>>,
@@ -143,6 +150,8 @@ impl AuditLog {
             status: RwLock::default(),
             published: Mutex::default(),
             held: Arc::new(HeadFile::new(data).into()),
+            former: Default::default(),
+            searches: Default::default(),
             warnings: LogThrottle::default(),
             certificate_logins: Mutex::default(),
             forbidden: LogThrottle::default(),

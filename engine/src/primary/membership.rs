@@ -80,6 +80,7 @@ impl Primary {
         let _voter_change = self.voter_change.lock().await;
         self.cx.record_formed().await?;
         let stopped = if removal == Removal::Always { self.stop_member(member).await } else { None };
+        Box::pin(self.audit.take_last_records(member, stopped.is_some())).await;
         // Members that were removed a moment ago may still be voters. Together with this one, they could leave the
         // others without a quorum.
         let view = self.cluster_view();
@@ -105,6 +106,7 @@ impl Primary {
         if stopped.is_some() {
             self.has_stored(member, self.cx.state.read(keyraft_state::State::applied)).await;
         }
+        self.audit.keep_log_of_removed_member().await;
         Ok(answer)
     }
 

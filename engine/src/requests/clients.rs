@@ -247,7 +247,7 @@ impl Dispatcher {
                 propose(Command::SetWeight { member, weight }).await
             }
             ClientRequest::Audit(request) => self.audit.execute(request).boxed().await,
-            ClientRequest::AuditHeads(member) => Ok(self.audit.audit_heads(member).await),
+            ClientRequest::AuditHeads(member) => Ok(Answer::AuditHeads(self.audit.audit_heads(member).await)),
             // It was recorded when it arrived.
             ClientRequest::FixedMember => Ok(Answer::Done),
             ClientRequest::DependentApplications => Ok(self.operation_log.dependents_of_all_members().await),

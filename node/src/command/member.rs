@@ -2,7 +2,7 @@
 
 use std::io::stdin;
 
-use keyraft::operations::{Removed, last_removed_named, removed_named, status};
+use keyraft::operations::{Removed, Urgency, last_removed_named, removed_named, status};
 use keyraft_core::domain::{Feature, LogIndex, MachineState, ManagementChange, Place, ServingRole};
 
 use super::member_lookup::{find_member, find_optional_member, vacant_places};
@@ -222,7 +222,7 @@ impl Remove {
         let member = find_member(client, &self.member).await?;
         self.check_statement(&group, member)?;
         let mut warnings = ask(client, &group, member, global).await?;
-        let (removed, verdict) = self.machine.remove(client, group, member, global).await?;
+        let (removed, verdict) = self.machine.remove(client, group, member, Urgency::Urgent, global).await?;
         warnings.extend(removed.warnings);
         let clients =
             String::from_iter(removed.clients.iter().map(|name| format!(", with the client {name}")));
@@ -313,9 +313,10 @@ impl Statement {
         client: Requests<'_>,
         group: GroupStatus,
         member: MemberId,
+        urgency: Urgency,
         global: &Global,
     ) -> Result<(Removed, Option<CommandError>)> {
-        let mut removed = client.remove_member(group, member).await?;
+        let mut removed = client.remove_member(group, member, urgency).await?;
         if let Some(machine) = self.stated() {
             declare(client, &mut removed, member, machine).await?;
         }
@@ -415,7 +416,8 @@ impl Leave {
                 }
                 // A later removal covers the earlier ones, which a member that leaves next may have lacked.
                 let removed;
-                (removed, not_final) = self.machine.remove(client, group, member, global).await?;
+                (removed, not_final) =
+                    self.machine.remove(client, group, member, Urgency::Planned, global).await?;
                 warnings.extend(removed.warnings);
                 left.clients.extend(removed.clients);
                 left.members.push(member.to_string());

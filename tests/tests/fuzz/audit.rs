@@ -2,11 +2,13 @@
 
 use crate::samples::{GENERATION, MEMBER, OBJECT, envelope, request};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{GroupId, LogIndex, PartitionId};
+use keyraft_core::domain::{GroupId, LogIndex, MemberId, PartitionId};
 use keyraft_protocol::{
-    Answer, AuditAnswer, AuditFileName, AuditListing, AuditRequest, BackupSummary, Change, ClientRequest,
-    KeyRestoreRequest, RecordedUses, RestoreSource,
+    Answer, AuditAnswer, AuditFileName, AuditListing, AuditRequest, AuditSearch, BackupSummary, Change,
+    ClientRequest, FormerAuditLogs, HeldAuditHeads, KeyRestoreRequest, RecordedUses, RestoreSource,
 };
+
+const FORMER: MemberId = MemberId(9);
 
 fn file() -> AuditFileName {
     AuditFileName { share: Some("ca".into()), first: 9 }
@@ -32,6 +34,20 @@ pub fn requests() -> impl Iterator<Item = ClientRequest> {
         AuditRequest::RecordedUses(PartitionId(2), OBJECT),
         AuditRequest::Files(MEMBER),
         AuditRequest::Read(MEMBER, file(), 300),
+        AuditRequest::Former(MEMBER),
+        AuditRequest::FormerFiles(MEMBER, FORMER),
+        AuditRequest::FormerRead(MEMBER, FORMER, file(), 300),
+        AuditRequest::HandOver(MEMBER),
+        AuditRequest::Close,
+        AuditRequest::Search(Box::new(AuditSearch {
+            nonce: 7,
+            holder: MEMBER,
+            of: FORMER,
+            partition: PartitionId(2),
+            key: OBJECT,
+            signatures: ["5be1".into()].into(),
+            data: Some(["4bb0".into()].into()),
+        })),
     ];
     all.into_iter().map(ClientRequest::Audit).chain([ClientRequest::KeyRestore(restore.into())])
 }
@@ -43,6 +59,14 @@ pub fn answers() -> impl Iterator<Item = Answer> {
         AuditAnswer::Page(b"{}\n".into()),
         AuditAnswer::Deleted,
         AuditAnswer::Unavailable("no answer".into()),
+        AuditAnswer::Former(FormerAuditLogs {
+            logs: vec![FORMER],
+            heads: vec![(FORMER, HeldAuditHeads::default())],
+            is_settled: true,
+        }),
+        AuditAnswer::Unfinished,
+        AuditAnswer::HandedOver,
+        AuditAnswer::Excerpt("{}".into()),
     ];
     all.into_iter().map(Answer::Audit)
 }

@@ -40,6 +40,8 @@ pub enum Feature {
     KmipSearches,
     /// The group records where its clients come from, takes more of them, and lists their records in pages.
     ClientOrigins,
+    /// Members keep the audit logs of former members, and search logs for limited operators.
+    FormerAuditLogs,
     /// Members find objects by a part of their name.
     ObjectSearches,
     /// Members list their open requests for approval and their expiring certificates without a quorum.
@@ -56,6 +58,7 @@ impl Feature {
             Self::SuspendedClients | Self::OwnRevisions => 9,
             Self::KeyUses => 9,
             Self::SuspendedOperators | Self::ProtectedRestrictions | Self::KmipSearches => 9,
+            Self::FormerAuditLogs => 9,
             Self::ClientOrigins => 9,
             Self::ObjectSearches => 9,
             Self::OpenItems => 9,

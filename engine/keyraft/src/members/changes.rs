@@ -1,5 +1,6 @@
 //! The status of a group, and the changes of its members.
 
+use super::removal::Urgency;
 use super::removal::removed_named;
 use crate::calls::{Call, Requests};
 use crate::group::Admin;
@@ -91,6 +92,7 @@ impl Admin {
     /// Removes the member with this name permanently, and begins a rotation of the SMK. It does not have to run. A member
     /// that has lost its disk can then join again under its name, and inherits its places in host configurations.
     ///
+    /// A member that runs hands its audit log to the group. For a large log, the call can take longer than its timeout.
     /// Objects that were never replicated, such as those of its own slot, are lost with it, and nothing checks for them.
     ///
     /// # Errors
@@ -115,7 +117,7 @@ impl Admin {
                 losses.join("; ")
             )));
         }
-        self.remove(call, group, member, Vec::new()).await
+        self.remove(call, group, member, Urgency::Planned, Vec::new()).await
     }
 
     /// Like [`Admin::remove_member`], **even if the group loses keys or its quorum**, as `keyraft member remove --yes`
@@ -126,7 +128,7 @@ impl Admin {
     pub async fn force_remove_member(&self, call: &Call, name: &str) -> Result<Removal, Error> {
         let (group, member) = self.find_member(call, name).await?;
         let losses = call.requests().lost_with(&group, member).await.unwrap_or_default();
-        self.remove(call, group, member, losses).await
+        self.remove(call, group, member, Urgency::Urgent, losses).await
     }
 
     async fn remove(
@@ -134,9 +136,10 @@ impl Admin {
         call: &Call,
         group: GroupStatus,
         member: MemberId,
+        urgency: Urgency,
         mut warnings: Vec<String>,
     ) -> Result<Removal, Error> {
-        let removed = call.requests().remove_member(group, member).await?;
+        let removed = call.requests().remove_member(group, member, urgency).await?;
         let verdict = removed.confirm(call.requests()).await;
         warnings.extend(removed.warnings);
         warnings.extend(Vacancy::find(&removed.vacated, |_| true).iter().map(Vacancy::note));

@@ -3,9 +3,24 @@
 use crate::access::finality;
 use crate::calls::Requests;
 use crate::group::status::{DependencyView, Quorum, ROTATE_COMMAND, SingleMember, member_rows};
-use keyraft_client::clock::UnixMillis;
+use keyraft_client::clock::{Clock, UnixMillis};
 use keyraft_client::domain::{Feature, LogIndex, MemberId, Name, Places};
-use keyraft_client::protocol::{ApiError, ClientRequest, ExpiryKind, GroupStatus, MemberHealth, typed};
+use keyraft_client::protocol::{
+    ApiError, AuditAnswer, AuditRequest, ClientRequest, ExpiryKind, GroupStatus, MemberHealth, typed,
+};
+use std::time::Duration;
+
+/// How long a removal waits for the member's audit log.
+#[derive(Clone, Copy)]
+pub enum Urgency {
+    /// The member may be in the wrong hands, and must not be able to put its removal off by sending slowly.
+    Urgent,
+    /// Nothing is lost by waiting.
+    Planned,
+}
+
+const HAND_OVER_URGENT_MAX: Duration = Duration::from_secs(20);
+const HAND_OVER_PLANNED_MAX: Duration = Duration::from_secs(600);
 
 impl Requests<'_> {
     /// The keys and mechanisms that only this member has, one sentence each. A last sentence names the other members that
@@ -27,7 +42,12 @@ impl Requests<'_> {
     }
 
     /// Removes a member of this group. The caller has decided about what is [lost with it](Self::lost_with).
-    pub async fn remove_member(self, mut group: GroupStatus, member: MemberId) -> Result<Removed, ApiError> {
+    pub async fn remove_member(
+        self,
+        mut group: GroupStatus,
+        member: MemberId,
+        urgency: Urgency,
+    ) -> Result<Removed, ApiError> {
         let name = group.members.iter().find(|row| row.member == member).map(|row| row.name.clone());
         // Asked before the removal, because this member may be the removed one.
         let mut places = self.places(&group).await?;
@@ -39,6 +59,15 @@ impl Requests<'_> {
         let is_cut_off = member == group.answered_by || quorum_lost(&group, &reports, member).is_some();
         let lacking = (is_cut_off || !group.supports(Feature::Finality))
             .then(|| finality::lacking_by_status(&group, &reports));
+        let answers = reports.iter().any(|row| row.member == member && row.report.is_some());
+        let can_hand_over = answers && group.supports(Feature::FormerAuditLogs);
+        let mut handed = match can_hand_over {
+            true => {
+                self.hand_over_audit_log(member, urgency).await.unwrap_or_else(|error| Err(error.to_string()))
+            }
+            false if answers => Err("not all members run this release".into()),
+            false => Err("it does not answer".into()),
+        };
         group.members.retain(|row| row.member != member);
         let mut addresses = self.request(typed::addresses()).await?;
         addresses.iter_mut().for_each(|address| address.order.retain(|listed| *listed != member));
@@ -55,7 +84,21 @@ impl Requests<'_> {
         };
         self.change(ClientRequest::RemoveMember(member)).await?;
 
+        if can_hand_over
+            && !is_cut_off
+            && let Ok(kept) = self.hand_over_audit_log(member, urgency).await
+        {
+            handed = kept.or_else(|why| handed.and(Err(why)));
+        }
+
         let mut warnings = group.domain_warnings();
+        warnings.extend(handed.err().map(|why| {
+            format!(
+                "{member} has not handed its audit log to the group: {why}. Without that log, 'keyraft audit find' \
+                 misses the signatures that {member} has recorded. Keep its directory 'audit', or an earlier output of \
+                 'keyraft audit export --all', for the option --copy"
+            )
+        }));
         warnings.extend(kmip_warning);
         warnings.extend(has_join_secret.then(|| {
             format!("{member} can join again with the join secret. If it may be in the wrong hands, replace that secret")
@@ -71,6 +114,29 @@ impl Requests<'_> {
         }
         warnings.extend(SingleMember::find(&group, &addresses, &places).iter().map(SingleMember::warning));
         Ok(Removed { warnings, vacated, clients, lacking, member })
+    }
+
+    /// Lets the primary copy a member's audit log. The inner error says why it has not.
+    async fn hand_over_audit_log(
+        self,
+        member: MemberId,
+        urgency: Urgency,
+    ) -> Result<Result<(), String>, ApiError> {
+        let limit = match urgency {
+            Urgency::Urgent => HAND_OVER_URGENT_MAX,
+            Urgency::Planned => HAND_OVER_PLANNED_MAX,
+        };
+        let end = Clock.now() + limit;
+        while Clock.now() < end {
+            match self.request(typed::audit(AuditRequest::HandOver(member))).await? {
+                AuditAnswer::HandedOver => return Ok(Ok(())),
+                AuditAnswer::Unavailable(why) => return Ok(Err(why)),
+                // A large log must not use up the time of the removal.
+                AuditAnswer::Unfinished => self.member.end_shared_timeout(),
+                _ => return Err(ApiError::unexpected_answer()),
+            }
+        }
+        Ok(Err(format!("it was not copied within {} s", limit.as_secs())))
     }
 
     /// Says what a removal does not take from a member, if the group serves KMIP.

@@ -34,6 +34,7 @@ requests! {
             .with_some("source_objects", source.iter().flat_map(|source| &source.objects))
             .with_some("backup_index", source.iter().map(|source| source.backup.index.0))
             .with_some("backup_time_ms", source.iter().map(|source| source.backup.created.0))
+            .with_some("from_group", source.iter().map(|source| source.backup.group))
             .audited_by_fields("backup restore");
 
         /// Asks for the locked SMK of the generation in the answer to Prepare.

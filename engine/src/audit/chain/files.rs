@@ -41,11 +41,13 @@ pub struct AuditFile {
     pub path: PathBuf,
     /// For a copy: the part of an open file that has its content. The path is then only a name for messages.
     pub(crate) copy: Option<(Arc<File>, Range<u64>)>,
+    /// False for some lines of an export.
+    pub(crate) is_whole: bool,
 }
 
 impl AuditFile {
     pub(crate) fn new(dir: &Path, first: u64) -> Self {
-        Self { first, path: dir.join(format!("{first:020}.jsonl")), copy: None }
+        Self { first, path: dir.join(format!("{first:020}.jsonl")), copy: None, is_whole: true }
     }
 
     /// Its length, or 0 if it was deleted since it was listed.

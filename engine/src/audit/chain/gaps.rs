@@ -1,13 +1,13 @@
 //! Finds what the logs of a group lack although nobody has changed them.
 
-use crate::audit::recording::callers::{MEMBER_LIST, MEMBER_START, MEMBER_STOP};
+use crate::audit::recording::callers::{MEMBER_LEAVE, MEMBER_LIST, MEMBER_START, MEMBER_STAY, MEMBER_STOP};
 use crate::audit::recording::uses;
 use crate::audit::task::queue::RECORDS_LOST;
 use crate::audit::{Record, share};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ClusterEpoch, MemberId};
 use keyraft_core::time_format::format_utc;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -15,7 +15,7 @@ use std::fmt;
 const AUDIT_FORMER_MEMBERS_MAX: usize = 65_536;
 
 /// Why records are missing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum GapKind {
     /// A member has not sent all its records.
@@ -38,10 +38,18 @@ pub enum GapKind {
     OlderRelease,
     /// A key has signed while its uses were not recorded.
     NotRecorded,
+    /// No member holds a head of a former member's log, and none ever will.
+    Unverifiable,
+    /// No member was asked for its heads.
+    NotCompared,
+    /// An export ends before the head of a former member's log.
+    Incomplete,
+    /// A key was generated elsewhere.
+    Imported,
 }
 
 /// Records that are, or may be, missing.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Gap {
     /// None if it is not known whose they are.
     pub member: Option<MemberId>,
@@ -91,6 +99,20 @@ impl fmt::Display for Gap {
                 write!(f, "{member} ran a release that records no hashes before {until}")
             }
             GapKind::NotRecorded => write!(f, "{member} has not recorded all signatures{of} before {until}"),
+            GapKind::Unverifiable => write!(
+                f,
+                "the log of {member} may have been cut: no member holds its head, so the group cannot know"
+            ),
+            GapKind::NotCompared => {
+                write!(f, "no member was asked what the copy of the log of {member} lacks")
+            }
+            GapKind::Incomplete => {
+                write!(f, "{member} was a member before {until}, and the export lacks its last records")
+            }
+            GapKind::Imported => write!(
+                f,
+                "a key was imported before {until}, and the group cannot know what it had signed until then"
+            ),
         }
     }
 }
@@ -102,6 +124,8 @@ pub struct GapSearch {
     gaps: BTreeSet<Gap>,
     /// Each list of members, with the first time at which a member knew it.
     lists: BTreeMap<MemberList, u64>,
+    /// The gaps that end when their member has left.
+    of_members: BTreeSet<(MemberId, GapKind)>,
 }
 
 /// What the records of one log have shown so far.
@@ -166,36 +190,61 @@ impl GapSearch {
         if record.action == MEMBER_START && log.last > 0 && !(log.is_stopped && follows) {
             self.gaps.insert(Gap::new(GapKind::Crash, Some(member), Some(time)));
         }
-        log.is_stopped =
-            record.action == MEMBER_STOP || log.is_stopped && follows && record.action != MEMBER_START;
+        log.is_stopped = [MEMBER_STOP, MEMBER_LEAVE].contains(&record.action.as_str())
+            || log.is_stopped && follows && ![MEMBER_START, MEMBER_STAY].contains(&record.action.as_str());
         (log.last, log.is_older_release) = (record.seq, record.group.is_none());
         log.shares.extend(record.share.clone());
+        self.add_list(record);
+    }
+
+    /// Takes the gaps of a log that another member has searched, and the records that list members.
+    pub fn add_searched(&mut self, member: MemberId, gaps: Vec<Gap>, lists: &[Record]) {
+        self.logs.insert(member, Log { is_stopped: true, ..Log::default() });
+        self.gaps.extend(gaps);
+        lists.iter().for_each(|record| self.add_list(record));
+    }
+
+    fn add_list(&mut self, record: &Record) {
         if let Some(list) = MemberList::of(record) {
-            self.lists.entry(list).or_insert(time);
+            let time = record.time_ms.saturating_add(1);
+            self.lists.entry(list).and_modify(|first| *first = time.min(*first)).or_insert(time);
         }
+    }
+
+    /// Adds a gap that lasts as long as its member does.
+    pub fn add_gap(&mut self, member: MemberId, kind: GapKind) {
+        self.of_members.insert((member, kind));
+    }
+
+    /// A time at which a former member had left.
+    pub fn left(&self, member: MemberId) -> Option<u64> {
+        self.first_time(|list| member < list.next && !list.members.contains(&member))
+    }
+
+    fn first_time(&self, shows: impl Fn(&MemberList) -> bool) -> Option<u64> {
+        self.lists.iter().filter(|(list, _)| shows(list)).map(|(_, time)| *time).min()
     }
 
     /// The gaps of a group that now has these members.
     pub fn finish(mut self, epoch: ClusterEpoch, members: &[MemberId]) -> Vec<Gap> {
-        let first_time = |shows: &dyn Fn(&MemberList) -> bool| {
-            self.lists.iter().filter(|(list, _)| shows(list)).map(|(_, time)| *time).min()
-        };
         if epoch.0 > 1 {
-            self.gaps.insert(Gap::new(GapKind::Epoch, None, first_time(&|list| list.epoch == epoch)));
+            let restored = self.first_time(|list| list.epoch == epoch);
+            self.gaps.insert(Gap::new(GapKind::Epoch, None, restored));
         }
         let listed = self.lists.keys().flat_map(MemberList::past_and_present).chain(members.iter().copied());
         for member in BTreeSet::from_iter(listed.chain(self.logs.keys().copied())) {
             let is_present = members.contains(&member);
-            let left =
-                first_time(&|list| !is_present && member < list.next && !list.members.contains(&member));
+            let left = self.left(member).filter(|_| !is_present);
             let log = self.logs.remove(&member);
             let kind = match &log {
                 None if is_present => Some(GapKind::Unavailable),
                 None => Some(GapKind::Removed),
                 Some(log) if log.is_older_release => Some(GapKind::OlderRelease),
+                Some(_) if self.of_members.contains(&(member, GapKind::Incomplete)) => None,
                 Some(log) => (!is_present && !log.is_stopped).then_some(GapKind::Crash),
             };
-            self.gaps.extend(kind.map(|kind| Gap::new(kind, Some(member), left)));
+            let added = self.of_members.iter().filter(|(of, _)| *of == member).map(|(_, kind)| *kind);
+            self.gaps.extend(added.chain(kind).map(|kind| Gap::new(kind, Some(member), left)));
             for ((kind, share), end) in log.into_iter().flat_map(|log| log.ends) {
                 // A deleted note stood for all signatures of its day.
                 let is_of_notes = kind == GapKind::Deleted && share.as_deref() == Some(share::KEYS);
@@ -249,6 +298,8 @@ mod tests {
         assert_eq!(gaps(1, &[&list(1)]), [(Removed, Some(11))]);
         assert_eq!(gaps(1, &[&list(1), &[record(MEMBER_START)]]), [(Crash, Some(11))]);
         assert_eq!(gaps(1, &[&list(1), &[MEMBER_START, MEMBER_STOP].map(record)]), []);
+        assert_eq!(gaps(1, &[&list(1), &[MEMBER_LEAVE, "login"].map(record)]), []);
+        assert_eq!(gaps(1, &[&list(1), &[MEMBER_LEAVE, MEMBER_STAY].map(record)]), [(Crash, Some(11))]);
         assert_eq!(gaps(2, &[&list(2)]), [(Epoch, Some(11))]);
         assert_eq!(gaps(3, &[&list(2)]), [(Epoch, None)]);
     }

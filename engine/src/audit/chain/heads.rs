@@ -44,7 +44,23 @@ impl HeadFile {
         Ok(held)
     }
 
-    fn read(&self) -> Result<BTreeMap<MemberId, HeldAuditHeads>, AtomicFileError> {
+    /// Adds the heads of former members of which it has none. No other member can replace what this one has witnessed.
+    pub fn inherit(&mut self, mut offered: Vec<(MemberId, HeldAuditHeads)>) -> Result<(), AtomicFileError> {
+        let mut all = self.read()?;
+        offered.retain(|(member, _)| !all.contains_key(member));
+        if offered.is_empty() {
+            return Ok(());
+        }
+        // The last one of each member stays.
+        offered.sort_by_key(|(_, held)| (!held.abandoned.is_empty(), held.latest.map(|head| head.seq)));
+        for (member, mut held) in offered {
+            held.abandoned.truncate(AUDIT_ABANDONED_MAX);
+            all.insert(member, held);
+        }
+        atomic_file::write(&self.0, &all, AUDIT_HEADS_MAX_BYTES)
+    }
+
+    pub(crate) fn read(&self) -> Result<BTreeMap<MemberId, HeldAuditHeads>, AtomicFileError> {
         Ok(atomic_file::read(&self.0, AUDIT_HEADS_MAX_BYTES)?.unwrap_or_default())
     }
 }

@@ -124,7 +124,8 @@ fn append(dir: &Path, lines: &[(u64, &[u8])], full_bytes: u64) -> io::Result<()>
     dir.ancestors().take(3).try_for_each(|dir| File::open(dir)?.sync_all())
 }
 
-fn trim(dir: &Path, room: u64) -> io::Result<()> {
+/// Deletes the oldest files of the largest shares until all fit.
+pub(crate) fn trim(dir: &Path, room: u64) -> io::Result<()> {
     let mut shares = Vec::new();
     for files in list_shares(dir)?.into_values() {
         shares.push((files.iter().map(AuditFile::length).sum::<io::Result<u64>>()?, files.into_iter()));

@@ -52,6 +52,19 @@ pub fn merge_by_time<L: Iterator<Item = io::Result<Line>>>(
     merge(logs, |record| record.time_ms)
 }
 
+/// The lines of several copies of one log. A line that several have comes once.
+pub fn merge_copies<L: Iterator<Item = io::Result<Line>>>(
+    copies: Vec<L>,
+) -> impl Iterator<Item = io::Result<Line>> {
+    let mut last = Vec::new();
+    merge(copies, |record| record.seq).map(|(_, line)| line).filter(move |line| {
+        let Ok(line) = line else { return true };
+        let is_new = line.bytes != last;
+        last.clone_from(&line.bytes);
+        is_new
+    })
+}
+
 fn merge<L: Iterator<Item = io::Result<Line>>>(
     mut sources: Vec<L>,
     key: fn(&Record) -> u64,
@@ -107,8 +120,19 @@ impl LogFiles {
         };
         let copy = Some((storage.clone(), start..start + content.len() as u64));
         let position = files.partition_point(|file| file.first < name.first);
-        files.insert(position, AuditFile { first: name.first, path, copy });
+        files.insert(position, AuditFile { first: name.first, path, copy, is_whole: true });
         Ok(())
+    }
+
+    /// The name and the length of each file in a directory. The chain comes last.
+    pub(crate) fn lengths(&self) -> io::Result<Vec<(AuditFileName, u64)>> {
+        let shares = self.shares.iter().map(|(share, files)| (Some(share), files));
+        let files = shares.chain([(None, &self.chain)]).flat_map(|(share, files)| {
+            files.iter().map(move |file| {
+                Ok((AuditFileName { share: share.cloned(), first: file.first }, file.length()?))
+            })
+        });
+        files.collect()
     }
 
     /// The number of the record with which the chain begins, according to the name of its file.

@@ -3,12 +3,12 @@
 use super::files::{AuditFile, FileContent, list_files};
 use super::reader;
 use super::record::{Record, hash_line, sha256_hex};
-use crate::audit::LogFiles;
 use crate::audit::task::queue::RECORDS_LOST;
+use crate::audit::{GapKind, LogFiles};
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
-use keyraft_protocol::AuditHead;
+use keyraft_protocol::{ApiResult, AuditHead, HeldAuditHeads};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -26,6 +26,57 @@ pub struct Verification {
     pub notes: Vec<String>,
     /// The hashes of the records that precede the first one in each share.
     share_heads: BTreeMap<String, String>,
+}
+
+/// What each present member holds about the log of one member.
+pub struct Holders {
+    pub of: MemberId,
+    pub answers: Vec<(MemberId, ApiResult<HeldAuditHeads>)>,
+}
+
+impl Holders {
+    /// Each with the member that holds it.
+    pub fn heads(&self) -> Vec<(MemberId, AuditHead)> {
+        let answers = self.answers.iter();
+        answers.filter_map(|(holder, held)| Some((*holder, held.as_ref().ok()?.latest?))).collect()
+    }
+
+    /// The heads for a log that may lack older records than its member did. [`GapKind::Deleted`] names those.
+    pub fn ends(&self) -> Vec<(MemberId, AuditHead)> {
+        let end = |(holder, head): (MemberId, AuditHead)| (holder, AuditHead { kept_from: u64::MAX, ..head });
+        self.heads().into_iter().map(end).collect()
+    }
+
+    /// Adds what the other members say. Returns the record whose hash each holds.
+    pub fn add_to(&self, result: &mut Verification) -> Vec<(MemberId, u64)> {
+        let mut held_by = Vec::new();
+        for (holder, answer) in self.answers.iter().filter(|(holder, _)| *holder != self.of) {
+            match answer {
+                Ok(HeldAuditHeads { latest: Some(latest), abandoned }) => {
+                    held_by.push((*holder, latest.seq));
+                    result.problems.extend(abandoned.iter().map(|head| {
+                        format!(
+                            "the log was cut or edited after {holder} had received record {}, and then continued",
+                            head.seq
+                        )
+                    }));
+                }
+                Ok(_) => result.notes.push(format!("{holder} holds no head of this log")),
+                Err(failure) => result.notes.push(format!("{holder} could not be asked: {failure}")),
+            }
+        }
+        held_by
+    }
+
+    /// The gap of a log whose head no other member holds. Only a present member still sends its head.
+    pub fn gap(&self) -> Option<GapKind> {
+        let others = Vec::from_iter(self.answers.iter().filter(|(holder, _)| *holder != self.of));
+        if others.is_empty() || self.heads().iter().any(|(holder, _)| *holder != self.of) {
+            return None;
+        }
+        let may_come = others.len() < self.answers.len() || others.iter().any(|(_, held)| held.is_err());
+        Some(if may_come { GapKind::Unconfirmed } else { GapKind::Unverifiable })
+    }
 }
 
 /// [`LogFiles::verify`] for the log in a directory.
@@ -79,24 +130,28 @@ fn check_chain(files: &[AuditFile], heads: &[(MemberId, AuditHead)]) -> io::Resu
 }
 
 impl Verification {
-    /// The kept records of a share must lead to the hash with which the chain begins.
-    fn check_kept(&mut self, share: &str, files: Vec<AuditFile>) -> io::Result<()> {
-        let mut last = None;
+    /// The kept records of each share must lead to the hash with which the chain begins. An export has all shares in one
+    /// sequence.
+    fn check_kept(&mut self, name: &str, files: Vec<AuditFile>) -> io::Result<()> {
+        let mut last = BTreeMap::new();
         for line in reader::read_kept(files, self.first.unwrap_or(u64::MAX)) {
             let line = line?;
-            match line.record {
-                None => self.add_problem(format!("kept/{share} has a line that is not a record")),
-                Some(Record { seq, share_prev, .. }) if last.is_some() && share_prev != last => {
-                    self.add_problem(format!("kept/{share}: records up to {seq} were removed or edited"))
-                }
-                Some(_) => {}
+            let Some(Record { seq, share, share_prev, .. }) = line.record else {
+                self.add_problem(format!("kept/{name} has a line that is not a record"));
+                continue;
+            };
+            let share = share.unwrap_or_default();
+            let before = last.insert(share.clone(), sha256_hex(&line.bytes));
+            if before.is_some() && share_prev != before {
+                self.add_problem(format!("kept/{share}: records up to {seq} were removed or edited"));
             }
-            last = Some(sha256_hex(&line.bytes));
         }
-        if last.is_some() && last.as_ref() != self.share_heads.get(share) {
-            self.add_problem(format!(
-                "kept/{share} does not lead to the chain: its records were cut or edited"
-            ));
+        for (share, hash) in last {
+            if self.share_heads.get(&share) != Some(&hash) {
+                self.add_problem(format!(
+                    "kept/{share} does not lead to the chain: its records were cut or edited"
+                ));
+            }
         }
         Ok(())
     }
@@ -105,7 +160,9 @@ impl Verification {
         let name = file.path.display();
         for (index, line) in content.lines().enumerate() {
             if let Err(problem) = self.check_line(line, heads) {
-                self.add_problem(format!("{name}:{}: {problem}", index + 1));
+                // The lines of a part of an export have other numbers in their file.
+                let number = if file.is_whole { format!(":{}", index + 1) } else { String::new() };
+                self.add_problem(format!("{name}{number}: {problem}"));
             } else if index == 0 && self.last != file.first {
                 self.add_problem(format!("{name} was cut or renamed: it begins with record {}", self.last));
             }

@@ -83,7 +83,7 @@ impl Writer {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
             head.kept_from = head.kept_from.max(self.oldest_to_keep(keep_bytes)?);
         }
-        check_free_space(&mut self.space, &self.dir)?;
+        check_free_space(&mut self.space, &self.dir, 0)?;
         let (mut file, id) = open.map_or_else(|| open_to_append(&name.path), Ok)?;
         if length == 0 {
             self.dir.ancestors().take(2).try_for_each(|dir| File::open(dir)?.sync_all())?;
@@ -191,11 +191,12 @@ fn open_to_append(path: &Path) -> io::Result<(File, FileId)> {
 }
 
 /// The audit log must not take the space that the store and the token need.
-fn check_free_space(space: &mut FreeSpace, dir: &Path) -> io::Result<()> {
+pub(crate) fn check_free_space(space: &mut FreeSpace, dir: &Path, extra_bytes: u64) -> io::Result<()> {
     let measure = || Ok(rustix::fs::statvfs(dir).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))?);
-    if space.bytes(AUDIT_FREE_MIN_BYTES, measure)? >= AUDIT_FREE_MIN_BYTES {
+    let needed = AUDIT_FREE_MIN_BYTES.saturating_add(extra_bytes);
+    if space.bytes(needed, measure)? >= needed {
         return Ok(());
     }
-    let text = format!("its disk has less than {} MiB free", AUDIT_FREE_MIN_BYTES >> 20);
+    let text = format!("its disk has less than {} MiB free", needed.div_ceil(1 << 20));
     Err(io::Error::new(io::ErrorKind::StorageFull, text))
 }

@@ -113,6 +113,9 @@ fn parse_login_uid(text: &str) -> Option<u32> {
 
 pub(crate) const MEMBER_START: &str = "member start";
 pub(crate) const MEMBER_STOP: &str = "member stop";
+/// No signature follows it without a record [`MEMBER_STAY`] or [`MEMBER_START`].
+pub(crate) const MEMBER_LEAVE: &str = "member leave";
+pub(crate) const MEMBER_STAY: &str = "member stay";
 pub(crate) const MEMBER_LIST: &str = "member list";
 
 impl AuditLog {

@@ -2,6 +2,7 @@
 
 pub(crate) mod callers; // records without an executed request
 pub(crate) mod fingerprints; // the fingerprints of the keys in records
+pub(crate) mod origins; // which records show that a key came into the group, or left it
 pub(crate) mod requests; // what is recorded about each request (pure)
 pub(crate) mod uses; // which uses are recorded, and which keys have signed // forbidden requests, logins by certificate, and messages
 
@@ -338,7 +339,10 @@ impl AuditLog {
 
     pub(crate) fn add_result(&self, record: &mut Record, by: MemberId, result: &ApiResult<Answer>) {
         match result {
-            Ok(answer) => audit::add_answer(record, answer),
+            Ok(answer) => {
+                audit::add_answer(record, answer);
+                self.add_origin(record, answer);
+            }
             Err(failure) => record.set_failure(failure),
         }
         record.executed_by = (by != self.cx.me).then(|| by.to_string());

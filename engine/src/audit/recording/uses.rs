@@ -7,7 +7,9 @@ use crate::audit::{AuditLog, Class, Outcome, Record, share};
 use cryptoki_sys::CKM_RSA_X_509;
 use keyraft_core::domain::{ObjectId, PartitionId, UseKind};
 use keyraft_core::limits;
-use keyraft_protocol::{Answer, ApiResult, ClientRequest, CreateMethod, KeyRef, SlotRequest};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, ClientRequest, CreateMethod, FailureKind, KeyRef, SlotRequest,
+};
 use std::collections::BTreeSet;
 
 const KEY_IN_USE: &str = "key in use";
@@ -123,8 +125,8 @@ impl AuditLog {
         }))
     }
 
-    /// Notes the key of a signature. Withholds the signature if its records came too late for a member that stops,
-    /// because a log that ends with `member stop` counts as complete.
+    /// Notes the key of a signature. Withholds the signature if its records came too late for a member that stops or
+    /// leaves, because a log that ends with `member stop` or `member leave` counts as complete.
     pub(crate) fn release_signature(
         &self,
         signing: Option<Signing>,
@@ -139,7 +141,15 @@ impl AuditLog {
         if !is_noted {
             self.note_key_in_use(signing, until_ms)?;
         }
-        if signing.has_hashes { self.check_open().and(result) } else { result }
+        if signing.has_hashes { self.check_may_sign().and(result) } else { result }
+    }
+
+    fn check_may_sign(&self) -> ApiResult<()> {
+        if self.is_leaving() {
+            let text = format!("{} is leaving the group", self.cx.named(self.cx.me));
+            return Err(ApiError::new(FailureKind::Stopping, text));
+        }
+        self.check_open()
     }
 
     fn note_key_in_use(&self, signing: Signing, until_ms: u64) -> ApiResult<()> {
@@ -150,7 +160,7 @@ impl AuditLog {
         self.add_label(&mut record);
         self.add_fingerprint(&mut record);
         let position = self.enqueue_record(Class::Use, record);
-        self.check_open()?;
+        self.check_may_sign()?;
         let mut today = self.keys_in_use.write();
         if today.until_ms != until_ms || today.noted.len() >= limits::AUDIT_KEYS_MAX {
             *today = KeysInUse { until_ms, noted: BTreeSet::new() };

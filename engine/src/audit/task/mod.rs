@@ -1,14 +1,16 @@
 //! Writes the audit log in batches, and exchanges its head with the other members.
 
 pub(crate) mod fetch; // sends the files to operators
-pub(crate) mod queue; // records that wait for the disk (pure) // hands records to the writer, and waits for it
+pub(crate) mod hand_over; // copies the logs of members that leave or have left
+pub(crate) mod queue; // records that wait for the disk (pure)
+pub(crate) mod search; // searches a log for a limited operator
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use keyraft_core::atomic_file::AtomicFileError;
@@ -16,7 +18,7 @@ use keyraft_core::domain::{AuditFull, MemberId};
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, AuditHead, AuditHeadRequest, AuditHeadUpdate, FailureKind, HeldAuditHeads,
+    ApiError, ApiResult, AuditHead, AuditHeadRequest, AuditHeadUpdate, FailureKind, HeldAuditHeads,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -130,8 +132,7 @@ impl AuditLog {
         }
         // Until then, the option and the member list may be old, so no file is given up.
         let is_confirmed = self.quorum.is_confirmed();
-        let keep = self.cx.state.read(|state| state.options().audit_keep_mib);
-        let head = writer.append(&mut disk.batch, if is_confirmed { keep.bytes() } else { u64::MAX })?;
+        let head = writer.append(&mut disk.batch, if is_confirmed { self.own_room() } else { u64::MAX })?;
         let count = std::mem::take(&mut disk.batch).len();
         let covered = self.status.write().add_synced(count, head);
         // A request may have stopped waiting.
@@ -152,7 +153,7 @@ impl AuditLog {
         loop {
             let before = self.needed_from().min(self.status.read().head.map_or(0, |head| head.kept_from));
             if before > deleted_before && self.quorum.is_confirmed() {
-                let keep = self.cx.state.read(|state| state.options().audit_keep_mib.bytes());
+                let keep = self.own_room();
                 let dir = self.dir.clone();
                 match spawn_blocking(move || kept::delete_oldest(&dir, before, keep)).await.flatten() {
                     Ok(true) => continue,
@@ -190,14 +191,15 @@ impl AuditLog {
 
     async fn publish_head_to(&self, member: MemberId, head: AuditHead) -> ApiResult<()> {
         let previous = self.published.lock().get(&member).copied();
-        if previous == Some(head) {
+        // A member that leaves sends its last head beside the one that may be on its way.
+        if previous.is_some_and(|previous| previous.seq >= head.seq) {
             return Ok(());
         }
         let store = |previous, continues| {
             self.call_holder(member, AuditHeadRequest::Store(AuditHeadUpdate { previous, continues, head }))
         };
         let mut held = store(previous, true).await?.latest;
-        if held != Some(head) {
+        if held != Some(head) && !(self.is_leaving() && held.is_some_and(|held| held.seq > head.seq)) {
             // Its head is from before this member's start, so the files may have been changed since.
             held = store(held, self.check_continues(member, held, head).await?).await?.latest;
         }
@@ -250,7 +252,7 @@ impl AuditLog {
     }
 
     /// What all members hold about the audit log of one.
-    pub async fn audit_heads(&self, of: MemberId) -> Answer {
+    pub async fn audit_heads(&self, of: MemberId) -> Vec<(MemberId, ApiResult<HeldAuditHeads>)> {
         let all = self.held_heads(of).await;
         let present = |held: HeldAuditHeads| match held.abandoned.is_empty() {
             true => HeldAuditHeads {
@@ -259,7 +261,7 @@ impl AuditLog {
             },
             false => held,
         };
-        Answer::AuditHeads(all.iter().cloned().map(|(holder, held)| (holder, held.map(present))).collect())
+        all.iter().cloned().map(|(holder, held)| (holder, held.map(present))).collect()
     }
 
     async fn held_heads(&self, of: MemberId) -> Vec<(MemberId, ApiResult<HeldAuditHeads>)> {
@@ -285,10 +287,10 @@ impl AuditLog {
         }
     }
 
-    async fn with_head_file(
+    async fn with_head_file<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut HeadFile) -> Result<HeldAuditHeads, AtomicFileError> + Send + 'static,
-    ) -> ApiResult<HeldAuditHeads> {
+        work: impl FnOnce(&mut HeadFile) -> Result<T, AtomicFileError> + Send + 'static,
+    ) -> ApiResult<T> {
         let locked = timeout(limits::AUDIT_SYNC_MAX, self.held.clone().lock_owned()).await;
         let mut file = locked.map_err(|_| self.head_failure(&"the disk does not answer"))?;
         let result = spawn_blocking(move || work(&mut file).map_err(io::Error::other)).await;
@@ -323,13 +325,18 @@ impl AuditLog {
             loop {
                 next_tick(limits::AUDIT_HEAD_INTERVAL).await;
                 self.audit_member_list();
-                self.publish_head().await;
+                self.stay_if_not_removed();
+                // A later head would make the log that was handed over look cut.
+                if !self.is_leaving() {
+                    self.publish_head().await;
+                }
             }
         };
         tokio::select! {
             () = write => {}
             () = publish => {}
             () = self.delete_old_files() => {}
+            () = Box::pin(self.keep_former_logs()) => {}
         }
         self.status.write().is_closed = true;
         self.record_own(Record::new(super::recording::callers::MEMBER_STOP));
@@ -339,6 +346,12 @@ impl AuditLog {
                 "the member stops with audit records that it could not write"
             );
         }
+        if !self.is_leaving() {
+            self.publish_last_head().await;
+        }
+    }
+
+    async fn publish_last_head(&self) {
         if timeout(limits::HEALTH_REPORT_TIMEOUT, self.publish_head()).await.is_err() {
             debug!("not every member has the last head of the audit log");
         }
@@ -430,6 +443,8 @@ pub(crate) struct WriteStatus {
     pub problem: Option<String>,
     /// True when the member writes its last records.
     pub is_closed: bool,
+    /// When it has ended its log for the primary, which is about to remove it.
+    pub leaving_since: Option<Instant>,
     /// The positions of the records that requests wait for. Empty while there is a problem.
     waiting: Vec<(u64, oneshot::Sender<()>)>,
 }

@@ -333,3 +333,47 @@ async fn long_file_is_signed_under_a_rule_and_its_signature_is_found() {
         find(&group, &format!("{name}.sig --data longer"), "unknown").await;
     }
 }
+
+#[tokio::test]
+async fn imported_key_may_have_signed_before_its_import() {
+    let group = form(1).await;
+    let script = r#"
+        $K key create ec:p256 --label own --protect; $K key create ec:p256 --label loose --extractable
+        $K key import foreign.key --label root --protect; $K operator add team --partition default --out team
+        $K key csr root --subject /CN=a --out made.csr
+        openssl req -new -key foreign.key -subj /CN=outside -out outside.csr"#;
+    shell(&group, script).await;
+    let since = only_gap(&group, "--key root", "imported").await["until"].take();
+    let since = since.as_str().expect("has ended");
+    only_gap(&group, "--key root --operator team", "imported").await;
+    let without_key = find(&group, "foreign.pem", "unknown").await;
+    assert_eq!(without_key["gaps"][0]["until"], since);
+    // The certificate says that it is older than the import.
+    only_gap(&group, &format!("--key root --since {since}"), "imported").await;
+    let later = find(&group, &format!("outside.csr --key root --since {since}"), "not-made").await;
+    assert!(later["notes"].to_string().contains("the key was imported"), "{later}");
+    find(&group, "made.csr --key root", "made").await;
+    for (key, is_noted) in [("own", false), ("loose", true)] {
+        let found = find(&group, &format!("foreign.pem --key {key}"), "not-made").await;
+        assert_eq!(found["notes"].to_string().contains("outside of the group"), is_noted, "{found}");
+    }
+    run_json(&group, "key delete root --force").await;
+    only_gap(&group, "--key root", "imported").await;
+}
+
+#[tokio::test]
+async fn member_that_leaves_by_itself_hands_its_log_over() {
+    let mut group = form(2).await;
+    make_primary(&group, 1).await;
+    run(&group, 1, "key create ec:p256 --label root --protect", Exit::Done).await;
+    run(&group, 1, "key csr root --subject /CN=a --out root.csr", Exit::Done).await;
+    assert!(!run(&group, 1, "member leave", Exit::Done).await.contains("audit log"));
+    group.kill(1);
+    eventually(async || {
+        let output = group.run(0, &["audit", "verify", "--all"]).await;
+        if output.stdout.contains("OK: the logs have no gaps") { Ok(()) } else { Err(output.text()) }
+    })
+    .await;
+    assert_eq!(find(&group, "root.csr --key root", "made").await["records"][0]["member"], "m2");
+    find(&group, "foreign.pem --key root", "not-made").await;
+}

@@ -1,13 +1,15 @@
 //! Copies the logs of all members into temporary files without names, verifies them there, and reads them as one.
 
-use super::{Holders, Verified, add_holders, existing_files, heads_of, read_error};
+use super::download::{Download, ask, write_error};
+use super::findings::{Findings, Log, Place};
+use super::{existing_files, holders_of, read_error, refuse_removed_member};
 use crate::command::prelude::*;
-use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::ClusterEpoch;
-use keyraft_engine::audit::{self, Gap, GapKind, GapSearch, LogFiles, Record, Verification};
-use keyraft_protocol::{AuditAnswer, AuditFileName, AuditListing, AuditRequest};
+use keyraft_core::domain::{ClusterEpoch, Feature};
+use keyraft_engine::audit::{self, Gap, GapKind, GapSearch, Holders, LogFiles, Record};
+use keyraft_protocol::{AuditAnswer, AuditRequest};
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::sync::Arc;
+use std::io::ErrorKind;
 use std::time::UNIX_EPOCH;
 
 /// Options of the commands that read the logs of all members.
@@ -16,9 +18,10 @@ pub struct Sources {
     /// The time from which the logs matter, in UTC, such as 2027-01-31 or 2027-01-31T14:00:00Z. Earlier gaps are ignored
     #[arg(long, value_name = "DATE", value_parser = parse_time)]
     pub since: Option<u64>,
-    /// A copy of the directory 'audit' of a removed or stopped member, such as m2=m2-audit (repeatable)
-    #[arg(long, value_name = "ID=DIR", value_parser = parse_copy)]
-    pub copy: Vec<(MemberId, PathBuf)>,
+    /// A file with the output of 'audit export --all', or a copy of the directory 'audit' of a removed or stopped member,
+    /// such as m2=m2-audit (repeatable)
+    #[arg(long, value_name = "FILE|ID=DIR", value_parser = parse_copy)]
+    pub copy: Vec<(Option<MemberId>, PathBuf)>,
 }
 
 fn parse_time(text: &str) -> Result<u64, &'static str> {
@@ -30,63 +33,87 @@ fn parse_time(text: &str) -> Result<u64, &'static str> {
     if millis > Clock.unix().0 { Err("this time is in the future: give it in UTC") } else { Ok(millis) }
 }
 
-fn parse_copy(text: &str) -> Result<(MemberId, PathBuf), &'static str> {
-    match text.split_once('=').map(|(member, dir)| (member.parse::<MemberName>(), dir)) {
-        Some((Ok(MemberName::Id(member)), dir)) => Ok((member, dir.into())),
-        _ => Err("expected a member's id and a directory, such as m2=m2-audit"),
+fn parse_copy(text: &str) -> Result<(Option<MemberId>, PathBuf), &'static str> {
+    match text.split_once('=').map(|(member, path)| (member.parse::<MemberName>(), path)) {
+        Some((Ok(MemberName::Id(member)), path)) => Ok((Some(member), path.into())),
+        _ if Path::new(text).exists() && !Path::new(text).is_dir() => Ok((None, text.into())),
+        Some(_) => Err("expected a member's id and a directory, such as m2=m2-audit"),
+        None if Path::new(text).is_dir() => Err("a directory needs its member's id, such as m2=m2-audit"),
+        None => Ok((None, text.into())),
     }
 }
 
-struct Log {
+/// A log that `--copy` names.
+struct Given {
     member: MemberId,
-    /// Where its files are, for messages.
-    dir: PathBuf,
+    place: Place,
     files: LogFiles,
-    result: Verification,
-    held_by: Vec<(MemberId, u64)>,
-    /// True for the log that a member with this id wrote before the group was restored.
-    is_replaced: bool,
+    /// The last record of an export, which may be older than the heads.
+    last: Option<u64>,
+    may_be_garbled: bool,
 }
 
-/// What is known about the logs apart from their records.
-#[derive(Default)]
-pub(super) struct Findings {
-    logs: Vec<Log>,
-    pub gaps: Vec<Gap>,
-    /// Why members could not be read.
-    pub failures: Vec<String>,
+/// The status of the group, and the gap of a list of members that no quorum confirms.
+pub(super) async fn begin(client: Requests<'_>) -> Result<(GroupStatus, Findings)> {
+    let mut found = Findings::default();
+    let group = match client.within(limits::AUDIT_FETCH_WAIT).request(typed::status_at_read_index()).await {
+        Ok(group) => group,
+        Err(failure) if failure.kind == FailureKind::Forbidden => return Err(failure.into()),
+        Err(_) => {
+            found.gaps.push(Gap::new(GapKind::NoQuorum, None, None));
+            client.status().await?
+        }
+    };
+    refuse_removed_member(&group).map(|()| (group, found))
 }
 
 impl Sources {
-    /// Passes the records of all members to `visit`, ordered by time, each with its line.
+    /// Passes the records of all members to `visit`, ordered by time, each once and with its line.
     pub(super) async fn read(
         &self,
         client: Requests<'_>,
         mut visit: impl FnMut(MemberId, &Record, &[u8]) -> Result<()>,
     ) -> Result<Findings> {
-        let mut found = Findings::default();
-        let brief = client.within(limits::AUDIT_FETCH_WAIT);
-        let group = match brief.request(typed::status_at_read_index()).await {
-            Ok(group) => group,
-            Err(failure) if failure.kind == FailureKind::Forbidden => return Err(failure.into()),
-            Err(_) => {
-                found.gaps.push(Gap::new(GapKind::NoQuorum, None, None));
-                client.status().await?
-            }
-        };
-        let members = Vec::from_iter(group.members.iter().map(|row| row.member));
-        self.collect(client, &members, group.epoch, &mut found).await?;
-        let readers = Vec::from_iter(found.logs.iter().map(|log| log.files.lines(0)));
-        let (mut search, id) = (GapSearch::default(), group.group.to_string());
-        for (position, line) in audit::merge_by_time(readers) {
-            let Log { member, dir, result, is_replaced, .. } = &mut found.logs[position];
-            let line = line.map_err(read_error(dir))?;
+        let (group, found) = begin(client).await?;
+        let mut all =
+            Collection { client, group: &group, found, files: Vec::new(), search: GapSearch::default() };
+        all.collect(self.open_copies()?).await?;
+        let Collection { mut found, files, mut search, .. } = all;
+        // The positions of the copies of each log.
+        let mut copies = BTreeMap::<_, Vec<usize>>::new();
+        for (position, log) in found.logs.iter().enumerate() {
+            copies.entry((log.member, log.is_replaced.then_some(position))).or_default().push(position);
+        }
+        let copies = Vec::from_iter(copies.into_values());
+        let read =
+            |copies: &Vec<usize>| audit::merge_copies(copies.iter().map(|at| files[*at].lines(0)).collect());
+        let (mut numbers, id) = (vec![0u64; copies.len()], group.group.to_string());
+        for (position, line) in audit::merge_by_time(copies.iter().map(read).collect()) {
             // The verification has reported a line that is no record.
+            let line = line.map_err(|error| CommandError::io("reading the audit logs", &error))?;
             let Some(record) = line.record else { continue };
+            let (copies, before) = (&copies[position], std::mem::replace(&mut numbers[position], record.seq));
+            let is_intact = copies.iter().all(|at| found.logs[*at].result.problems.is_empty());
+            // The copies that the caller has named come last.
+            let Log { member, result, is_replaced, .. } = &mut found.logs[copies[copies.len() - 1]];
             let is_foreign =
                 record.member != member.to_string() || record.group.as_ref().is_some_and(|of| *of != id);
-            if is_foreign && result.problems.is_empty() {
+            if is_foreign && is_intact {
                 result.problems.push(format!("record {} is of another member or group", record.seq));
+            } else if record.seq == before && is_intact {
+                result.problems.push(format!("record {before} is another one in another copy of this log"));
+            }
+            let follows_other_copy = before > 0 && before.saturating_add(1) < record.seq && {
+                let mut firsts = copies.iter().map(|at| files[*at].first());
+                let has_begun = firsts.clone().flatten().any(|first| first <= before);
+                has_begun && firsts.any(|first| first == Some(record.seq))
+            };
+            if follows_other_copy {
+                found.gaps.push(Gap::new(
+                    GapKind::Deleted,
+                    Some(*member),
+                    Some(record.time_ms.saturating_add(1)),
+                ));
             }
             // The gap of the epoch covers all that such a log lacks.
             if !*is_replaced {
@@ -94,252 +121,214 @@ impl Sources {
             }
             visit(*member, &record, &line.bytes)?;
         }
-        found.gaps.extend(search.finish(group.epoch, &members));
-        found.gaps.retain(|gap| gap.ends_after(self.since.unwrap_or(0)));
-        found.gaps.sort();
-        found.gaps.dedup();
+        found.add_gaps(search, &group, self.since.unwrap_or(0));
         Ok(found)
     }
 
-    async fn collect(
-        &self,
-        client: Requests<'_>,
-        members: &[MemberId],
-        epoch: ClusterEpoch,
-        found: &mut Findings,
-    ) -> Result<()> {
+    /// Checks the chains of the copies, and asks no member.
+    pub(super) fn verify_offline(&self) -> Result<Findings> {
+        let mut found = Findings::default();
+        for copy in self.open_copies()? {
+            let log = copy.verify(None, &mut found)?;
+            found.gaps.push(Gap::new(GapKind::NotCompared, Some(log.member), None));
+            found.logs.push(log);
+        }
+        found.keep_gaps_after(0);
+        Ok(found)
+    }
+
+    fn open_copies(&self) -> Result<Vec<Given>> {
         let mut copies = Vec::new();
-        for (member, dir) in &self.copy {
-            if members.contains(member) && last_epoch(dir)?.is_some_and(|last| last < epoch) {
-                let files = LogFiles::list(dir).map_err(read_error(dir))?;
-                let result = files.verify(&[]).map_err(read_error(dir))?;
-                found.logs.push(Log {
-                    member: *member,
-                    dir: dir.clone(),
-                    files,
-                    result,
-                    held_by: Vec::new(),
-                    is_replaced: true,
-                });
-            } else {
-                copies.push((*member, Some(dir)));
+        let wrong = |error: CommandError| CommandError::usage(error.message, "check --copy");
+        for (member, path) in &self.copy {
+            if let Some(member) = member.filter(|_| path.is_dir()) {
+                let files = existing_files(path).and_then(|_| LogFiles::list(path).map_err(read_error(path)));
+                let (place, files) = (Place::Directory(path.clone()), files.map_err(wrong)?);
+                copies.push(Given { member, place, files, last: None, may_be_garbled: false });
+                continue;
+            }
+            let file = File::open(path).map_err(read_error(path)).map_err(wrong)?;
+            let mut logs =
+                audit::read_export(file, path, tempfile::tempfile).map_err(|error| match error.kind() {
+                    ErrorKind::InvalidData => CommandError::usage(
+                        format!("{} is no export of audit logs: {error}", path.display()),
+                        "write it with 'keyraft audit export --all > FILE'",
+                    ),
+                    _ => write_error(error),
+                })?;
+            logs.retain(|log| member.is_none_or(|member| log.member == member));
+            if let Some(member) = member.filter(|_| logs.is_empty()) {
+                return Err(CommandError::usage(
+                    format!("{} has no records of {member}", path.display()),
+                    "check --copy",
+                ));
+            }
+            copies.extend(logs.into_iter().map(|log| Given {
+                member: log.member,
+                place: Place::Export(path.clone()),
+                files: log.files,
+                last: Some(log.last),
+                may_be_garbled: log.may_be_garbled,
+            }));
+        }
+        Ok(copies)
+    }
+}
+
+impl Given {
+    fn verify(&self, holders: Option<&Holders>, found: &mut Findings) -> Result<Log> {
+        let heads = match (holders, self.last) {
+            (None, _) => Vec::new(),
+            (Some(holders), None) => holders.heads(),
+            (Some(holders), Some(last)) => {
+                holders.ends().into_iter().filter(|(_, head)| head.seq <= last).collect()
+            }
+        };
+        let mut log = verify(self.member, self.place.clone(), &self.files, &heads, holders)?;
+        log.held_by.retain(|(_, seq)| self.last.is_none_or(|last| *seq <= last));
+        log.is_confirmed = !log.held_by.is_empty();
+        if self.may_be_garbled && !log.result.problems.is_empty() {
+            found.remarks.push(format!(
+                "the export of {} was converted when it was saved, as PowerShell does. That changes characters beyond \
+                 ASCII, unless [Console]::OutputEncoding is UTF-8",
+                self.member
+            ));
+        }
+        Ok(log)
+    }
+}
+
+fn verify(
+    member: MemberId,
+    place: Place,
+    files: &LogFiles,
+    heads: &[(MemberId, keyraft_protocol::AuditHead)],
+    holders: Option<&Holders>,
+) -> Result<Log> {
+    let result =
+        files.verify(heads).map_err(|error| CommandError::io(format!("reading the log of {member}"), &error));
+    let mut log = Log::new(member, place, result?);
+    log.held_by = holders.map(|holders| holders.add_to(&mut log.result)).unwrap_or_default();
+    log.is_confirmed = !log.held_by.is_empty();
+    Ok(log)
+}
+
+/// The logs that were verified so far.
+struct Collection<'a> {
+    client: Requests<'a>,
+    group: &'a GroupStatus,
+    found: Findings,
+    /// Those of each log in the findings.
+    files: Vec<LogFiles>,
+    search: GapSearch,
+}
+
+impl Collection<'_> {
+    async fn collect(&mut self, copies: Vec<Given>) -> Result<()> {
+        // The heads come before the files, so that a growing log contains all of them.
+        let mut heads = BTreeMap::new();
+        let mut kept_by = BTreeMap::<MemberId, Vec<MemberId>>::new();
+        let members = BTreeSet::from_iter(self.group.members.iter().map(|row| row.member));
+        for &member in &members {
+            let holders = holders_of(self.client, member).await?;
+            match self.add_present(&holders).await? {
+                Some(former) => former.into_iter().for_each(|of| kept_by.entry(of).or_default().push(member)),
+                None => self.search.add_gap(member, GapKind::Unavailable),
+            }
+            heads.insert(member, holders);
+        }
+        for member in
+            BTreeSet::from_iter(kept_by.keys().copied().chain(copies.iter().map(|copy| copy.member)))
+        {
+            if !members.contains(&member) {
+                let holders = holders_of(self.client, member).await?;
+                self.add_former(&holders, kept_by.get(&member).map_or(&[], Vec::as_slice)).await?;
+                heads.insert(member, holders);
             }
         }
-        for (member, copy) in BTreeMap::from_iter(members.iter().map(|member| (*member, None)).chain(copies))
-        {
-            let dir = copy.cloned().unwrap_or_else(std::env::temp_dir);
-            // The heads come first, so that a growing log contains all of them.
-            let holders: Holders = client.request(typed::audit_heads(member)).await?;
-            let fetched = match copy {
-                Some(dir) => existing_files(dir)
-                    .and_then(|_| LogFiles::list(dir).map_err(read_error(dir)))
-                    .map(|files| (files, !members.contains(&member)))
-                    .map_err(|error| CommandError::usage(error.message, "check --copy")),
-                None => Download::new(client, member)?.run().await,
+        let mut of_earlier_epoch = BTreeSet::new();
+        for copy in copies {
+            let is_earlier =
+                self.group.epoch.0 > 1 && last_epoch(&copy.files).is_some_and(|last| last < self.group.epoch);
+            // A restored member has the id of an earlier one, but a new log. So the heads do not fit the earlier one's log.
+            let is_replaced =
+                is_earlier && (members.contains(&copy.member) || kept_by.contains_key(&copy.member));
+            of_earlier_epoch.extend((is_earlier && !is_replaced).then_some(copy.member));
+            let log = copy.verify(heads.get(&copy.member).filter(|_| !is_replaced), &mut self.found)?;
+            self.add(Log { is_replaced, ..log }, copy.files);
+        }
+        for (member, holders) in heads {
+            let logs = || self.found.logs.iter().filter(|log| log.member == member && !log.is_replaced);
+            let Some(last) = logs().map(|log| log.result.last).max() else { continue };
+            let is_behind = !members.contains(&member)
+                && logs().all(|log| matches!(log.place, Place::Export(_)))
+                && holders.heads().iter().any(|(_, head)| head.seq > last);
+            // An earlier epoch has a gap of its own.
+            let unconfirmed = holders.gap().filter(|_| !of_earlier_epoch.contains(&member));
+            for kind in unconfirmed.into_iter().chain(is_behind.then_some(GapKind::Incomplete)) {
+                self.search.add_gap(member, kind);
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, log: Log, files: LogFiles) {
+        self.found.logs.push(log);
+        self.files.push(files);
+    }
+
+    /// Returns the former members whose logs this member keeps. None if it does not answer.
+    async fn add_present(&mut self, holders: &Holders) -> Result<Option<Vec<MemberId>>> {
+        let member = holders.of;
+        let fetched = Download::new(self.client, member, member)?.run().await;
+        let Some((files, is_written)) = self.found.unless_unavailable(member, fetched)? else {
+            return Ok(None);
+        };
+        if !is_written {
+            self.search.add_gap(member, GapKind::Unavailable);
+        }
+        let mut heads = holders.heads();
+        if files.first().is_some_and(|first| first > 1) {
+            // The member may have deleted files meanwhile.
+            let later = BTreeMap::from_iter(holders_of(self.client, member).await?.heads());
+            for (holder, head) in &mut heads {
+                head.kept_from = later.get(holder).map_or(head.kept_from, |later| later.kept_from);
+            }
+        }
+        self.add(verify(member, Place::Author, &files, &heads, Some(holders))?, files);
+        if !self.group.supports(Feature::FormerAuditLogs) {
+            return Ok(Some(Vec::new()));
+        }
+        let answer = ask(self.client, AuditRequest::Former(member)).await;
+        match self.found.unless_unavailable(member, answer)? {
+            Some(AuditAnswer::Former(former)) => Ok(Some(former.logs)),
+            Some(_) => Err(ApiError::unexpected_answer().into()),
+            None => Ok(None),
+        }
+    }
+
+    /// Verifies every copy of a former member's log. Only one intact copy is read, and each changed one is reported.
+    async fn add_former(&mut self, holders: &Holders, kept_by: &[MemberId]) -> Result<()> {
+        let (of, mut has_intact) = (holders.of, false);
+        for &holder in kept_by {
+            let fetched = Download::new(self.client, holder, of)?.run().await;
+            let Some((files, _)) = self.found.unless_unavailable(holder, fetched)? else {
+                self.search.add_gap(holder, GapKind::Unavailable);
+                continue;
             };
-            let (files, is_complete) = match fetched {
-                Ok(fetched) => fetched,
-                Err(error) if error.exit == Exit::TryAgain => {
-                    found.failures.push(format!("{member} could not be read: {}", error.message));
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            if !is_complete {
-                found.gaps.push(Gap::new(GapKind::Unavailable, Some(member), None));
+            let log = verify(of, Place::Holder(holder), &files, &holders.ends(), Some(holders))?;
+            if !log.result.problems.is_empty() || !std::mem::replace(&mut has_intact, true) {
+                self.add(log, files);
             }
-            let mut heads = heads_of(&holders);
-            if files.first().is_some_and(|first| first > 1) {
-                // The member may have deleted files meanwhile.
-                let later = BTreeMap::from_iter(heads_of(&client.request(typed::audit_heads(member)).await?));
-                for (holder, head) in &mut heads {
-                    head.kept_from = later.get(holder).map_or(head.kept_from, |later| later.kept_from);
-                }
-            }
-            let mut result = files.verify(&heads).map_err(read_error(&dir))?;
-            let held_by = add_holders(&mut result, &holders, member);
-            // No later attempt brings the heads of an earlier epoch back, and that epoch has a gap of its own.
-            let is_earlier = copy.is_some() && last_epoch(&dir)?.is_some_and(|last| last < epoch);
-            if held_by.is_empty() && !is_earlier && holders.iter().any(|(holder, _)| *holder != member) {
-                found.gaps.push(Gap::new(GapKind::Unconfirmed, Some(member), None));
-            }
-            found.logs.push(Log { member, dir, files, result, held_by, is_replaced: false });
         }
         Ok(())
     }
 }
 
-/// A restored member has the id of an earlier one, but a new log. So the heads do not fit the earlier one's log.
-fn last_epoch(dir: &Path) -> Result<Option<ClusterEpoch>> {
-    let lines = audit::read_log(dir, 0).map_err(read_error(dir))?;
-    Ok(lines.filter_map(|line| line.ok()?.record?.details.get("epoch")?.parse().ok()).max().map(ClusterEpoch))
-}
-
-struct Download<'a> {
-    client: Requests<'a>,
-    member: MemberId,
-    files: LogFiles,
-    storage: Arc<File>,
-}
-
-impl<'a> Download<'a> {
-    fn new(client: Requests<'a>, member: MemberId) -> Result<Self> {
-        let storage = Arc::new(tempfile::tempfile().map_err(write_error)?);
-        Ok(Self { client, member, files: LogFiles::default(), storage })
-    }
-
-    /// The copy, and false if the member has further records that it cannot write. The chain comes first, because the
-    /// records of a file that is deleted meanwhile move to the kept ones.
-    async fn run(mut self) -> Result<(LogFiles, bool)> {
-        let AuditListing { files, is_written } = self.list().await?;
-        let has_chain =
-            self.save(&Vec::from_iter(files.into_iter().filter(|(name, _)| name.share.is_none()))).await?;
-        if !has_chain {
-            return Err(CommandError::new(
-                Exit::TryAgain,
-                "it deletes its files faster than they are copied",
-                "",
-            ));
-        }
-        let files = self.list().await?.files;
-        for share in files.chunk_by(|a, b| a.0.share == b.0.share).filter(|files| files[0].0.share.is_some())
-        {
-            self.save(share).await?;
-        }
-        Ok((self.files, is_written))
-    }
-
-    /// Saves the files of one sequence, from the newest back to one that is deleted. False if that is the newest.
-    async fn save(&mut self, files: &[(AuditFileName, u64)]) -> Result<bool> {
-        for (saved, (name, length)) in files.iter().rev().enumerate() {
-            let Some(bytes) = self.fetch(name, limits::AUDIT_READ_MAX_BYTES.min(*length)).await? else {
-                return Ok(saved > 0);
-            };
-            self.files.add_copy(name, &bytes, &self.storage).map_err(write_error)?;
-        }
-        Ok(true)
-    }
-
-    async fn fetch(&self, name: &AuditFileName, length: u64) -> Result<Option<Vec<u8>>> {
-        let mut bytes = Vec::new();
-        loop {
-            let request = AuditRequest::Read(self.member, name.clone(), bytes.len() as u64);
-            let AuditAnswer::Page(page) = self.ask(request).await? else { return Ok(None) };
-            bytes.extend_from_slice(&page);
-            if page.is_empty() || bytes.len() as u64 >= length {
-                bytes.truncate(length as usize);
-                return Ok(Some(bytes));
-            }
-        }
-    }
-
-    async fn list(&self) -> Result<AuditListing> {
-        match self.ask(AuditRequest::Files(self.member)).await? {
-            AuditAnswer::Files(listing) => Ok(listing),
-            _ => Err(ApiError::unexpected_answer().into()),
-        }
-    }
-
-    async fn ask(&self, request: AuditRequest) -> Result<AuditAnswer> {
-        match self.client.request(typed::audit(request)).await? {
-            AuditAnswer::Unavailable(why) => Err(CommandError::new(Exit::TryAgain, why, "")),
-            answer => Ok(answer),
-        }
-    }
-}
-
-fn write_error(error: std::io::Error) -> CommandError {
-    let help = "set TMPDIR to a directory with room for the logs of all members".into();
-    CommandError { help, ..CommandError::io("copying the audit logs", &error) }
-}
-
-impl Findings {
-    /// The signs that logs were changed.
-    pub fn problems(&self) -> Vec<String> {
-        let all = self
-            .logs
-            .iter()
-            .flat_map(|log| log.result.problems.iter().map(|text| format!("{}: {text}", log.member)));
-        all.collect()
-    }
-
-    pub fn is_intact(&self, member: MemberId) -> bool {
-        self.logs.iter().all(|log| log.member != member || log.result.problems.is_empty())
-    }
-
-    /// The lines about errors and gaps.
-    pub fn lines(&self) -> Vec<String> {
-        let problems = self.problems().into_iter().map(|text| format!("error: {text}"));
-        let gaps = self.gaps.iter().take(limits::AUDIT_FINDINGS_MAX).map(|gap| format!("gap: {gap}"));
-        let more = self
-            .gaps
-            .get(limits::AUDIT_FINDINGS_MAX)
-            .map(|_| format!("note: --json lists all {} gaps", self.gaps.len()));
-        let notes = self.notes().into_iter().map(|text| format!("note: {text}"));
-        problems.chain(gaps).chain(more).chain(notes).map(|line| printable(&line)).collect()
-    }
-
-    fn notes(&self) -> Vec<String> {
-        let unconfirmed = self.logs.iter().filter(|log| log.held_by.is_empty());
-        let unconfirmed = unconfirmed.map(|log| {
-            format!("no other member confirms the log of {}, so a cut end goes unnoticed", log.member)
-        });
-        self.failures.iter().cloned().chain(unconfirmed).collect()
-    }
-
-    /// The result of `--all`, and its error. Gaps that no later attempt can close are none, or a job would fail for ever.
-    pub fn report(&self) -> (CommandOutput, Option<CommandError>) {
-        let intact = self.logs.iter().filter(|log| log.result.problems.is_empty()).map(
-            |Log { member, result, is_replaced, .. }| {
-                let earlier = if *is_replaced { " before the restore" } else { "" };
-                format!(
-                    "{member}{earlier}: records {} to {} form a chain, head {}",
-                    result.first.unwrap_or(0),
-                    result.last,
-                    hex(&result.hash)
-                )
-            },
-        );
-        let problem = if self.problems().is_empty() {
-            let help = "try again when all members run this release and can write their logs";
-            self.gaps
-                .iter()
-                .find(|gap| gap.is_temporary())
-                .map(|gap| CommandError::new(Exit::TryAgain, gap, help))
-        } else {
-            Some(CommandError::new(
-                Exit::CheckFailed,
-                "an audit log was changed",
-                "see docs/security/audit-log.md",
-            ))
-        };
-        let verdict =
-            (problem.is_none() && self.gaps.is_empty()).then(|| "OK: the logs have no gaps".to_string());
-        let members = self.logs.iter().map(|log| MemberFields {
-            member: log.member.to_string(),
-            log: Verified::new(&log.result, &log.held_by),
-        });
-        let text = Vec::from_iter(intact.chain(self.lines()).chain(verdict)).join("\n");
-        (
-            CommandOutput::new(text, FindingFields::new(self)).with(Members { members: members.collect() }),
-            problem,
-        )
-    }
-}
-
-fields! {
-    pub(super) struct FindingFields(found: &Findings) {
-        gaps: Vec<GapFields> = found.gaps.iter().map(GapFields::new).collect(),
-        errors: Vec<String> = found.problems(),
-        notes: Vec<String> = found.notes(),
-    }
-    pub(super) struct GapFields(gap: &Gap) {
-        kind: GapKind = gap.kind,
-        member: Option<String> = gap.member.map(|member| member.to_string()),
-        share: Option<String> = gap.share.clone(),
-        until: Option<String> = gap.until_ms.map(|time| format_utc(UnixMillis(time))),
-        text: String = gap.to_string(),
-    }
-    struct Members { members: Vec<MemberFields> }
-    struct MemberFields { member: String, #[serde(flatten)] log: Verified }
+fn last_epoch(files: &LogFiles) -> Option<ClusterEpoch> {
+    files
+        .lines(0)
+        .filter_map(|line| line.ok()?.record?.details.get("epoch")?.parse().ok())
+        .max()
+        .map(ClusterEpoch)
 }

@@ -1,15 +1,16 @@
 //! `audit find`. It only says "not made" if the logs would have to contain the signature's record.
 
-use super::all_members::{FindingFields, Findings, Sources};
+use super::all_members::Sources;
+use super::findings::{FindingFields, Findings, WHILE_MEMBERS_ARE_MISSING};
+use super::limited;
 use super::signed::Signed;
 use crate::cli::global::default_partition;
 use crate::command::key::lookup::{KeyLookup, KeyRole};
 use crate::command::prelude::*;
 use crate::command::streams;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{AttributeType, KeyAlgorithm};
-use keyraft_engine::audit::{Gap, GapKind, KeyInUse, Record, sha256_hex, share};
-use std::collections::BTreeSet;
+use keyraft_core::domain::{AttributeType, ObjectClass};
+use keyraft_engine::audit::{Evidence, Gap, GapKind, Record, Search, sha256_hex};
 
 /// The certificate, CRL or signature that `audit find` reads, bytes.
 const AUDIT_DOCUMENT_MAX_BYTES: usize = 256 << 20;
@@ -41,80 +42,12 @@ enum Verdict {
     Unknown,
 }
 
-/// What is searched for, and what the records have shown so far.
-#[derive(Default)]
-struct Search {
-    signatures: BTreeSet<String>,
-    data: Option<BTreeSet<String>>,
-    key: Option<ObjectId>,
-    fingerprint: Option<String>,
-    found: Vec<(MemberId, Record)>,
-    /// The records that have only the signature or only the data, or are of another key.
-    similar: Vec<Record>,
-    /// The shares in which the key's signatures were recorded.
-    shares: BTreeSet<String>,
-    not_recorded_until: BTreeMap<(MemberId, String), u64>,
-}
-
-impl Search {
-    /// Any client can put the name of a CA into a certificate, and sign it with a key of its own.
-    fn is_of_key(&self, record: &Record) -> bool {
-        match record.fingerprint {
-            Some(_) if self.fingerprint.is_some() => record.fingerprint == self.fingerprint,
-            _ => self.key.is_none() || record.objects.first() == self.key.as_ref(),
-        }
-    }
-
-    fn add(&mut self, member: MemberId, record: &Record) {
-        if let Some(signature) = &record.signature_sha256 {
-            let has_data = self
-                .data
-                .as_ref()
-                .map(|all| record.data_sha256.as_ref().is_some_and(|hash| all.contains(hash)));
-            match (self.signatures.contains(signature), has_data) {
-                (true, None | Some(true)) if self.is_of_key(record) => {
-                    self.found.push((member, record.clone()))
-                }
-                (true, _) | (false, Some(true)) => self.similar.push(record.clone()),
-                (false, None | Some(false)) => {}
-            }
-            self.found.truncate(limits::AUDIT_FINDINGS_MAX);
-            self.similar.truncate(limits::AUDIT_FINDINGS_MAX);
-        }
-        let may_be_key = self.fingerprint.is_none()
-            || record.fingerprint.is_none()
-            || self.fingerprint == record.fingerprint;
-        match KeyInUse::of(record).filter(|_| may_be_key) {
-            Some(KeyInUse { share, is_recorded: true, .. }) => _ = self.shares.insert(share),
-            Some(KeyInUse { share, until_ms, .. }) => {
-                let until = self.not_recorded_until.entry((member, share)).or_default();
-                *until = until_ms.max(*until);
-            }
-            None => {}
-        }
-    }
-
-    /// Leaves the gaps that could hide the record.
-    fn select_gaps(&self, gaps: &mut Vec<Gap>, since: u64) {
-        let matters = |name: &str| {
-            [share::GROUP, share::KEYS, share::OVERFLOW].contains(&name) || self.shares.contains(name)
-        };
-        gaps.retain(|gap| gap.share.as_deref().is_none_or(matters));
-        for ((member, share), until) in self.not_recorded_until.iter().filter(|(_, until)| **until > since) {
-            gaps.push(Gap {
-                share: Some(share.clone()),
-                ..Gap::new(GapKind::NotRecorded, Some(*member), Some(*until))
-            });
-        }
-    }
-}
-
 impl AuditFind {
     pub(super) async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let (signed, mut search) = self.read_files()?;
-        let mut algorithm: Option<KeyAlgorithm> = None;
-        if let Some(key) = &self.key {
-            let (row, fingerprint) = self.find_key(client, key).await.map_err(|error| match error.exit {
+        let mut key = None;
+        if let Some(name) = &self.key {
+            let (row, fingerprint) = self.find_key(client, name).await.map_err(|error| match error.exit {
                 // The exit code for a missing object would mean "not made".
                 Exit::NotFound => CommandError::usage(
                     error.message,
@@ -123,19 +56,27 @@ impl AuditFind {
                 _ => error,
             })?;
             search.fingerprint = fingerprint.or(row.bytes(AttributeType::PUBLIC_KEY_INFO).map(sha256_hex));
-            (search.key, algorithm) = (Some(row.object), row.algorithm);
+            search.label = row.bytes(AttributeType::LABEL).map(|label| String::from_utf8_lossy(label).into());
+            search.key = Some(row.object);
+            key = Some(row);
         }
-        let add = |member, record: &Record, _: &[u8]| {
-            search.add(member, record);
-            Ok(())
-        };
-        let mut logs = self.sources.read(client, add).await?;
-        search.select_gaps(&mut logs.gaps, self.sources.since.unwrap_or(0));
-        search.found.retain(|(member, _)| logs.is_intact(*member));
-        let (verdict, sentence, problem) = self.judge(&search, &logs, signed.is_signature_of(algorithm));
-        let mut records = search.similar;
-        if !search.found.is_empty() {
-            records = search.found.into_iter().map(|(_, record)| record).collect();
+        let mut logs = self.search_logs(client, global, &mut search).await?;
+        let since = self.sources.since.unwrap_or(0);
+        logs.keep_gaps_after(since);
+        search.evidence.found.retain(|(member, _)| logs.is_intact(*member));
+        if search.evidence.found.is_empty() {
+            add_origin(
+                &mut logs,
+                &search,
+                key.as_ref(),
+                signed.claimed_ms().map_or(since, |claimed| claimed.min(since)),
+            );
+        }
+        let is_signature = signed.is_signature_of(key.and_then(|row| row.algorithm));
+        let (verdict, sentence, problem) = self.judge(&search, &logs, is_signature);
+        let mut records = search.evidence.similar;
+        if !search.evidence.found.is_empty() {
+            records = search.evidence.found.into_iter().map(|(_, record)| record).collect();
             logs.gaps.clear();
         }
         let lines = [sentence].into_iter().chain(records.iter().map(describe)).chain(logs.lines());
@@ -143,10 +84,38 @@ impl AuditFind {
         with_problem(view.with(FindingFields::new(&logs)), problem, global.json)
     }
 
+    async fn search_logs(
+        &self,
+        client: Requests<'_>,
+        global: &Global,
+        search: &mut Search,
+    ) -> Result<Findings> {
+        if global.operator.is_some() && limited::is_limited(client).await {
+            let Some(key) = search.key.filter(|_| self.sources.copy.is_empty()) else {
+                return Err(CommandError::refused(
+                    "a limited operator may only ask the members about a key of its own partitions",
+                    "name the key with --key and --partition, and omit --copy",
+                ));
+            };
+            let client = client.in_partition(&self.partition()).await?;
+            return limited::search_at_members(client, key, search, self.sources.since.unwrap_or(0)).await;
+        }
+        let add = |member, record: &Record, _: &[u8]| {
+            search.add(member, record);
+            Ok(())
+        };
+        let mut logs = self.sources.read(client, add).await?;
+        search.select_gaps(&mut logs.gaps);
+        Ok(logs)
+    }
+
+    fn partition(&self) -> Name {
+        self.partition.clone().unwrap_or_else(default_partition)
+    }
+
     /// The key with its fingerprint from a token. Auditors also ask about keys that were retired.
     async fn find_key(&self, client: Requests<'_>, name: &str) -> Result<(ObjectRow, Option<String>)> {
-        let partition = self.partition.clone().unwrap_or_else(default_partition);
-        let objects = client.in_partition(&partition).await?.objects()?;
+        let objects = client.in_partition(&self.partition()).await?.objects()?;
         let lookup = KeyLookup::new(&objects);
         let row = match lookup.find(name, KeyRole::Private).await {
             Err(error) if error.exit == Exit::NotFound => {
@@ -179,7 +148,7 @@ impl AuditFind {
             }
         };
         let signatures = signed.signature_hashes()?;
-        Ok((signed, Search { signatures, data, ..Search::default() }))
+        Ok((signed, Search::new(signatures, data)))
     }
 
     fn judge(
@@ -188,10 +157,9 @@ impl AuditFind {
         logs: &Findings,
         is_signature: bool,
     ) -> (Verdict, String, Option<CommandError>) {
-        let has_signature = |record: &Record| {
-            record.signature_sha256.as_ref().is_some_and(|hash| search.signatures.contains(hash))
-        };
-        let (why, help) = if !search.found.is_empty() {
+        let Evidence { found, similar, .. } = &search.evidence;
+        let has_signature = |record: &Record| search.has_signature(record);
+        let (why, help) = if !found.is_empty() {
             let content = if search.data.is_some() { " over this content" } else { "" };
             return (
                 Verdict::Made,
@@ -199,18 +167,21 @@ impl AuditFind {
                 None,
             );
         } else if !logs.problems().is_empty() {
-            ("an audit log was changed", "run 'keyraft audit verify --all'")
-        } else if search.similar.iter().any(|record| has_signature(record) && !search.is_of_key(record)) {
+            (
+                "an audit log was changed",
+                "let an operator of the whole group run 'keyraft audit verify --all'",
+            )
+        } else if similar.iter().any(|record| has_signature(record) && !search.is_of_key(record)) {
             (
                 "the group has made this signature, but with another key",
                 "check who may use the key in these records",
             )
-        } else if search.similar.iter().any(has_signature) {
+        } else if similar.iter().any(has_signature) {
             (
                 "the group has made this signature, but its record does not show this content",
                 "verify the signature with the key: if it is valid, the group has signed this content",
             )
-        } else if !search.similar.is_empty() {
+        } else if !similar.is_empty() {
             (
                 "the group has signed this content, but the recorded signature is another one",
                 "check whether the key in these records is the right one",
@@ -221,11 +192,23 @@ impl AuditFind {
                 "extract the signature itself, and name its private key with --key",
             )
         } else if logs.gaps.iter().any(Gap::is_temporary) {
-            ("no record matches, but the logs have gaps", "try again when 'keyraft status' shows all members")
+            ("no record matches, but the logs have gaps", WHILE_MEMBERS_ARE_MISSING)
+        } else if !logs.gaps.is_empty() && logs.gaps.iter().all(|gap| gap.kind == GapKind::Imported) {
+            match self.key {
+                Some(_) => (
+                    "the group has not made this signature, but the key was imported, and may have made it before",
+                    "look in the records of the system that had the key. If the signature cannot be older than the \
+                     import, add --since",
+                ),
+                None => (
+                    "no record matches, but the group has imported a key, which may have made this signature before",
+                    "name the key with --key",
+                ),
+            }
         } else if !logs.gaps.is_empty() {
             (
                 "no record matches, but the logs have gaps",
-                "--key and --since leave out the gaps that do not matter, and --copy adds a former member's log",
+                "--key and --since leave out the gaps that do not matter, and --copy adds an export or a former member's log",
             )
         } else {
             let key =
@@ -234,7 +217,7 @@ impl AuditFind {
                 .sources
                 .since
                 .map_or(String::new(), |time| format!(" since {}", format_utc(UnixMillis(time))));
-            let help = "if the key was imported, or copied to another group, it may have signed elsewhere";
+            let help = "if it is valid for a key of the group, a copy of that key has signed elsewhere";
             let error = CommandError::new(Exit::NotFound, "no record has this signature", help);
             return (
                 Verdict::NotMade,
@@ -251,6 +234,28 @@ impl AuditFind {
     }
 }
 
+/// Says where else the key has been. `since` is the earliest time at which the signature may have been made.
+fn add_origin(logs: &mut Findings, search: &Search, key: Option<&ObjectRow>, since: u64) {
+    if key.is_some_and(|row| row.class != ObjectClass::PrivateKey) {
+        return;
+    }
+    let import = search.import_gap(key.is_some_and(|row| !row.is(AttributeType::LOCAL, true)));
+    let note = match (key, &import, search.evidence.exported_ms) {
+        (None, None, _) => None,
+        (None, Some(_), _) => Some("the group has imported keys".into()),
+        (Some(_), Some(_), _) => Some("the key was imported".into()),
+        (Some(_), None, Some(time)) => {
+            Some(format!("the key was exported at {}", format_utc(UnixMillis(time))))
+        }
+        (Some(row), None, None) => row
+            .is(AttributeType::NEVER_EXTRACTABLE, false)
+            .then(|| "the key is or was extractable".to_string()),
+    };
+    logs.remarks
+        .extend(note.map(|note| format!("{note}, so a copy outside of the group may sign without a record")));
+    logs.gaps.extend(import.filter(|gap| gap.ends_after(since)));
+}
+
 fn describe(record: &Record) -> String {
     let rows = [
         ("time", Some(format_utc(UnixMillis(record.time_ms)))),
@@ -264,7 +269,9 @@ fn describe(record: &Record) -> String {
         ("object", record.objects.first().map(ToString::to_string).or(record.detail.clone())),
         ("fingerprint", record.fingerprint.clone()),
         ("mechanism", record.mechanism.clone()),
-        ("record", Some(format!("{} of {}", record.seq, record.member))),
+        // A limited operator does not learn how many records a log has.
+        ("record", (record.seq > 0).then(|| format!("{} of {}", record.seq, record.member))),
+        ("member", (record.seq == 0).then(|| record.member.clone())),
     ];
     format!(
         "\n{}",

@@ -1,7 +1,10 @@
 //! `audit`. Without `--all`, `verify` and `export` read the files themselves, so they also work on a copy.
 
 mod all_members; // fetches, verifies and merges the logs of all members
+mod download; // copies one log from a member
 mod find; // `audit find`
+mod findings; // the errors and gaps of all logs
+mod limited; // lets the members search for a limited operator
 mod signed; // the hashes of a certificate or a signature (pure)
 
 pub use signed::Signed;
@@ -10,9 +13,9 @@ use std::io::IsTerminal;
 
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{PartitionChange, RecordedScope};
-use keyraft_engine::audit::{self, AuditFile, Outcome, Record, Verification};
+use keyraft_engine::audit::{self, AuditFile, GapKind, Holders, Outcome, Record, Verification};
 use keyraft_engine::member::data_dir;
-use keyraft_protocol::{AuditAnswer, AuditHead, AuditRequest, HeldAuditHeads, RecordedUses};
+use keyraft_protocol::{AuditAnswer, AuditRequest, RecordedUses};
 
 use crate::command::key::lookup::{KeyLookup, KeyRole};
 use crate::command::member_lookup::find_member;
@@ -54,7 +57,7 @@ pub struct AuditVerify {
     #[arg(long, value_name = "MEMBER", requires = "dir")]
     pub member: Option<MemberName>,
     /// Check only the chain of hashes, and ask no member. This does not detect a log that was cut off at an end, or
-    /// whose hashes were computed again
+    /// whose hashes were computed again. With --copy, it checks those copies
     #[arg(long, conflicts_with = "member")]
     pub offline: bool,
     /// Fetch and check the logs of all members, and name their gaps
@@ -98,6 +101,7 @@ impl Action for AuditCommand {
     const TASK: Task = Task::Diagnose(4);
     const EXAMPLES: &[&str] = &[
         "audit find server.pem --key root --partition ca",
+        "audit find server.pem --key root --partition ca --copy audit.jsonl",
         "audit export --all",
         "audit verify",
         "audit export --format syslog --after 1200",
@@ -107,6 +111,12 @@ impl Action for AuditCommand {
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         match self {
+            Self::Verify(AuditVerify { offline: true, dir: None, sources, .. })
+                if sources.since.is_none() && !sources.copy.is_empty() =>
+            {
+                let (view, problem) = sources.verify_offline()?.report();
+                with_problem(view, problem, global.json)
+            }
             Self::Export(AuditExport { all: false, sources, .. })
             | Self::Verify(AuditVerify { all: false, sources, .. })
                 if sources.since.is_some() || !sources.copy.is_empty() =>
@@ -167,8 +177,14 @@ impl Printer {
 /// `audit export --all`. Standard output has only records.
 async fn export_all(client: Requests<'_>, global: &Global, options: &AuditExport) -> Result<CommandOutput> {
     let (mut out, since) = (Printer::new(options.format), options.sources.since.unwrap_or(0));
-    let print = |_, record: &Record, line: &[u8]| {
-        if record.time_ms < since { Ok(()) } else { out.print(record, line) }
+    // A clock that was set back must not leave a hole in a chain.
+    let mut last_printed = BTreeMap::new();
+    let print = |member, record: &Record, line: &[u8]| {
+        if record.time_ms < since && last_printed.get(&member).is_none_or(|last| *last >= record.seq) {
+            return Ok(());
+        }
+        last_printed.insert(member, record.seq);
+        out.print(record, line)
     };
     let (view, problem) = options.sources.read(client, print).await?.report();
     out.flush()?;
@@ -176,8 +192,20 @@ async fn export_all(client: Requests<'_>, global: &Global, options: &AuditExport
     problem.map_or(Ok(CommandOutput::default()), Err)
 }
 
-/// The answer of each member.
-type Holders = Vec<(MemberId, Result<HeldAuditHeads, ApiError>)>;
+async fn holders_of(client: Requests<'_>, of: MemberId) -> Result<Holders> {
+    Ok(Holders { of, answers: client.request(typed::audit_heads(of)).await? })
+}
+
+/// No other member answers a removed one, however often it asks.
+fn refuse_removed_member(group: &GroupStatus) -> Result<()> {
+    if !group.is_from_removed_member {
+        return Ok(());
+    }
+    Err(CommandError::refused(
+        format!("{} was removed from the group, and cannot ask its members", group.answered_by),
+        "run this at a member of the group, or check this log alone with 'keyraft audit verify --offline'",
+    ))
+}
 
 fn export(global: &Global, options: &AuditExport) -> Result<()> {
     let dir = directory(global, options.dir.as_ref())?;
@@ -208,42 +236,30 @@ fn verify_offline(global: &Global, options: &AuditVerify) -> Result<CommandOutpu
 async fn verify(client: Requests<'_>, global: &Global, options: &AuditVerify) -> Result<CommandOutput> {
     let (dir, member) = (directory(global, options.dir.as_ref())?, author(client, global, options).await?);
     let (mut result, holders) = verify_with_heads(client, &dir, member).await?;
-    let held_by = add_holders(&mut result, &holders, member);
-    if result.problems.is_empty() && held_by.is_empty() && holders.iter().any(|(holder, _)| *holder != member)
-    {
-        let what = format!("no other member confirms the audit log of {member}: {}", result.notes.join("; "));
-        return Err(CommandError::new(
-            Exit::TryAgain,
-            what,
-            "try again, or check the chain alone with --offline",
-        ));
+    let held_by = holders.add_to(&mut result);
+    match holders.gap().filter(|_| result.problems.is_empty()) {
+        Some(GapKind::Unconfirmed) => {
+            refuse_removed_member(&client.status().await?)?;
+            let what =
+                format!("no other member confirms the audit log of {member}: {}", result.notes.join("; "));
+            let help = "try again when another member runs, or check the chain alone with --offline";
+            return Err(CommandError::new(Exit::TryAgain, what, help));
+        }
+        // Without a head, nothing else would show a wrong --member.
+        Some(_) => {
+            existing_files(&dir)?;
+            let first =
+                audit::read_log(&dir, 0).map_err(read_error(&dir))?.find_map(|line| line.ok()?.record);
+            if first.is_some_and(|record| record.member != member.to_string()) {
+                return Err(CommandError::usage(
+                    format!("{member} has not written this log"),
+                    "check --member",
+                ));
+            }
+        }
+        None => {}
     }
     report(global, &result, &held_by)
-}
-
-/// Adds what the other members say. Returns the record whose hash each holds.
-fn add_holders(result: &mut Verification, holders: &Holders, member: MemberId) -> Vec<(MemberId, u64)> {
-    let mut held_by = Vec::new();
-    for (holder, answer) in holders.iter().filter(|(holder, _)| *holder != member) {
-        match answer {
-            Ok(HeldAuditHeads { latest: Some(latest), abandoned }) => {
-                held_by.push((*holder, latest.seq));
-                result.problems.extend(abandoned.iter().map(|head| {
-                    format!(
-                        "the log was cut or edited after {holder} had received record {}, and then continued",
-                        head.seq
-                    )
-                }));
-            }
-            Ok(_) => result.notes.push(format!("{holder} holds no head of this log")),
-            Err(failure) => result.notes.push(format!("{holder} could not be asked: {failure}")),
-        }
-    }
-    held_by
-}
-
-fn heads_of(holders: &Holders) -> Vec<(MemberId, AuditHead)> {
-    holders.iter().filter_map(|(holder, held)| Some((*holder, held.as_ref().ok()?.latest?))).collect()
 }
 
 /// Asks for the heads before it reads the files, so that a growing log contains all of them.
@@ -257,8 +273,8 @@ async fn verify_with_heads(
     let mut retries = 0..AUDIT_VERIFY_RETRIES;
     loop {
         let oldest = oldest_file()?;
-        let holders = client.request(typed::audit_heads(member)).await?;
-        let result = audit::verify(dir, &heads_of(&holders));
+        let holders = holders_of(client, member).await?;
+        let result = audit::verify(dir, &holders.heads());
         let is_intact = result.as_ref().is_ok_and(|result| result.problems.is_empty());
         if is_intact || oldest == oldest_file()? || retries.next().is_none() {
             return Ok((result.map_err(read_error(dir))?, holders));
@@ -284,6 +300,10 @@ async fn author(client: Requests<'_>, global: &Global, options: &AuditVerify) ->
 
 fn directory(global: &Global, copy: Option<&PathBuf>) -> Result<PathBuf> {
     match copy {
+        Some(file) if file.is_file() => Err(CommandError::usage(
+            format!("{} is a file, and --dir needs a directory", file.display()),
+            "name an export with --copy, and add --all or --offline",
+        )),
         Some(dir) => Ok(dir.clone()),
         None if global.operator.is_some() && !global.config.exists() => Err(CommandError::new(
             Exit::Config,

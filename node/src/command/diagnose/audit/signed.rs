@@ -13,7 +13,7 @@ use openssl::ec::EcGroup;
 use openssl::error::ErrorStack;
 use openssl::hash::{Hasher, MessageDigest};
 use openssl::nid::Nid;
-use spki::der::asn1::AnyRef;
+use spki::der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use spki::der::{Decode, Encode, SliceReader, Tag, Tagged};
 
 use crate::command::prelude::*;
@@ -82,6 +82,23 @@ impl Signed {
             return None;
         }
         Some(Self { signature: signature.value().get(1..)?.to_vec(), content: Some(content.to_der().ok()?) })
+    }
+
+    /// When a certificate or a CRL claims to begin, in milliseconds since 1970.
+    pub(super) fn claimed_ms(&self) -> Option<u64> {
+        let time = |part: AnyRef<'_>| {
+            let utc = part.decode_as::<UtcTime>().map(|time| time.to_unix_duration());
+            utc.or_else(|_| part.decode_as::<GeneralizedTime>().map(|time| time.to_unix_duration())).ok()
+        };
+        // A CRL has the time among its fields, and a certificate at the beginning of one.
+        let first_in =
+            |part: AnyRef<'_>| AnyRef::decode(&mut SliceReader::new(part.value()).ok()?).ok().and_then(time);
+        let fields = Vec::<AnyRef<'_>>::from_der(self.content.as_ref()?).ok()?;
+        let mut times = fields.into_iter().filter_map(|field| match field.tag() {
+            Tag::Sequence => first_in(field),
+            _ => time(field),
+        });
+        times.next().map(|time| time.as_millis() as u64)
     }
 
     /// False if the bytes may be a MAC, or a container around a signature. Then no record would have their hash.
