@@ -47,7 +47,7 @@ groups:
           severity: warning
         annotations:
           summary: "The member at {{ $labels.instance }} does not answer"
-          description: "Check its process with 'systemctl status keyraft', its machine and the network."
+          description: "Check its process, its machine and the network. 'keyraft status' at another member says how to start it."
 
       # Only the primary's numbers count, because an isolated member keeps reporting what it knew last.
       - alert: KeyraftMemberOutOfSync
@@ -121,8 +121,9 @@ groups:
           summary: "The token of the member at {{ $labels.instance }} did not import a key"
           description: "'keyraft coverage' shows the key and the reason (KR1110)."
 
+      # The counter also has the changes that a member saw before it was restarted.
       - alert: KeyraftPrimaryChangesOften
-        expr: max by (job) (increase(keyraft_failovers_total[5m])) >= 6
+        expr: max by (job) (keyraft_primary_changes) >= 6 or max by (job) (increase(keyraft_failovers_total[5m])) >= 6
         labels:
           severity: warning
         annotations:
@@ -182,7 +183,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} has had no backup for a day, and {{ $value }} keys are in none"
-          description: "Run 'keyraft backup create' with a quorum. A group without a recovery key first needs 'keyraft recovery-key add'."
+          description: "Create a backup: 'keyraft status' has the command. A group without a recovery key first needs 'keyraft recovery-key add'."
 
       - alert: KeyraftValuesNotBackedUp
         expr: |
@@ -195,7 +196,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} has had no backup for a day, and its values have changed"
-          description: "Run 'keyraft backup create' with a quorum. A group without a recovery key first needs 'keyraft recovery-key add'."
+          description: "Create a backup: 'keyraft status' has the command. A group without a recovery key first needs 'keyraft recovery-key add'."
 
       - alert: KeyraftRevocationNotFinal
         expr: max by (job, absent) (keyraft_revocation_not_final == 1 and on (job, instance) keyraft_is_primary == 1)
@@ -231,6 +232,87 @@ groups:
         annotations:
           summary: "{{ $labels.job }} runs both as a restored group and with its former members"
           description: "Neither side gets the changes of the other. Stop one of them: 'keyraft status' has the address."
+
+      - alert: KeyraftBackupDatedInFuture
+        expr: max by (job) (keyraft_backup_dated_in_future > 0 and keyraft_is_primary == 1)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last backup of {{ $labels.job }} is dated in the future"
+          description: "Its age is not known. Correct the clock, and create a backup: 'keyraft status' has the command."
+
+      - alert: KeyraftClientsNotBackedUp
+        expr: max by (job) (keyraft_backup_newer_clients > 0 and keyraft_is_primary == 1)
+        for: 2h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last backup of {{ $labels.job }} lacks the certificates of {{ $value }} KMIP clients"
+          description: "A restored group would refuse them. Create a backup: 'keyraft status' has the command."
+
+      - alert: KeyraftApprovalWaits
+        expr: max by (job) (keyraft_approval_requests > 0 and keyraft_is_primary == 1)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Requests of {{ $labels.job }} that wait for approval, or to be run: {{ $value }}"
+          description: "'keyraft approval list' shows them. Approve and run them, or cancel them."
+
+      - alert: KeyraftApprovalRulesSuspended
+        expr: max by (job) (keyraft_suspended_approval_rules > 0 and keyraft_is_primary == 1)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Approval rules of {{ $labels.job }} that are suspended since its restore: {{ $value }}"
+          description: "One operator can do everything. Run 'keyraft approval set' or 'keyraft approval reset'."
+
+      - alert: KeyraftOperatorsSuspended
+        expr: max by (job) (keyraft_suspended_operators > 0 and keyraft_is_primary == 1)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Operators of {{ $labels.job }} that are suspended: {{ $value }}"
+          description: "Run 'keyraft operator remove', or 'keyraft operator resume' once only its owner has its key."
+
+      - alert: KeyraftStoredCertificateExpires
+        expr: max by (job) (keyraft_stored_certificates_expiring > 0 and keyraft_is_primary == 1)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Certificates in {{ $labels.job }} that have less than 30 days left: {{ $value }}"
+          description: "'keyraft status' names them. Import their successors, or delete them."
+
+      - alert: KeyraftRecoveryKeyOnMember
+        expr: max by (job) (keyraft_recovery_key_machines > 0 and keyraft_is_primary == 1)
+        for: 2h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The private recovery key of {{ $labels.job }} is on a member's machine"
+          description: "'keyraft status' names the member. Move the key to an offline place."
+
+      - alert: KeyraftRemovedMachineKnowsSecrets
+        expr: max by (job) (keyraft_removed_machines_with_secrets > 0 and keyraft_is_primary == 1)
+        for: 2h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Removed machines that know secrets of {{ $labels.job }}: {{ $value }}"
+          description: "'keyraft status' names the secrets. Replace them, or wipe the machines."
+
+      - alert: KeyraftDomainsDoNotOverlap
+        expr: max by (job) (keyraft_domain_warnings > 0 and keyraft_is_primary == 1)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The members of {{ $labels.job }} lack a common cloning domain"
+          description: "See 'keyraft domain list', and add a common one with 'keyraft domain add'."
 
       - alert: KeyraftCeremonyDue
         expr: max by (job) (keyraft_ceremony_due == 1 and keyraft_is_primary == 1)

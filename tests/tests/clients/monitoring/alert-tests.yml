@@ -99,7 +99,7 @@ tests:
           - exp_labels: { severity: warning, job: keyraft, instance: a }
             exp_annotations:
               summary: "The member at a does not answer"
-              description: "Check its process with 'systemctl status keyraft', its machine and the network."
+              description: "Check its process, its machine and the network. 'keyraft status' at another member says how to start it."
 
   - name: only the primary knows who is in sync
     interval: 1m
@@ -504,12 +504,12 @@ tests:
           - exp_labels: { severity: warning, job: keyraft }
             exp_annotations:
               summary: "keyraft has had no backup for a day, and 3 keys are in none"
-              description: "Run 'keyraft backup create' with a quorum. A group without a recovery key first needs 'keyraft recovery-key add'."
+              description: "Create a backup: 'keyraft status' has the command. A group without a recovery key first needs 'keyraft recovery-key add'."
           - &without-recovery-key
             exp_labels: { severity: warning, job: keyraft-no-recovery-key }
             exp_annotations:
               summary: "keyraft-no-recovery-key has had no backup for a day, and 3 keys are in none"
-              description: "Run 'keyraft backup create' with a quorum. A group without a recovery key first needs 'keyraft recovery-key add'."
+              description: "Create a backup: 'keyraft status' has the command. A group without a recovery key first needs 'keyraft recovery-key add'."
       - { eval_time: 28h, alertname: KeyraftKeysNotBackedUp, exp_alerts: [*without-recovery-key] }
       - eval_time: 27h
         alertname: KeyraftValuesNotBackedUp
@@ -517,7 +517,7 @@ tests:
           - exp_labels: { severity: warning, job: keyraft }
             exp_annotations:
               summary: "keyraft has had no backup for a day, and its values have changed"
-              description: "Run 'keyraft backup create' with a quorum. A group without a recovery key first needs 'keyraft recovery-key add'."
+              description: "Create a backup: 'keyraft status' has the command. A group without a recovery key first needs 'keyraft recovery-key add'."
       - { eval_time: 28h, alertname: KeyraftValuesNotBackedUp, exp_alerts: [] }
 
   - name: a certificate is renewed in its last 30 days
@@ -537,3 +537,144 @@ tests:
               summary: "The certificate db (client) of keyraft has less than 30 days left"
               description: "'keyraft status' says what helps: 'keyraft client renew', a new kmip_certificate, or 'keyraft kmip-ca create'."
       - { eval_time: 25m, alertname: KeyraftCertificateExpires, exp_alerts: [] }
+
+  - name: what needs attention counts as the primary sees it, because a member that is cut off misses its end
+    interval: 1m
+    input_series:
+      - series: 'keyraft_is_primary{job="keyraft",instance="a"}'
+        values: 1x159
+      - series: 'keyraft_is_primary{job="keyraft",instance="b"}'
+        values: 0x159
+      - series: 'keyraft_backup_dated_in_future{job="keyraft",instance="a"}'
+        values: 0x9 1x139 0x9
+      - series: 'keyraft_backup_dated_in_future{job="keyraft",instance="b"}'
+        values: 2x159
+      - series: 'keyraft_backup_newer_clients{job="keyraft",instance="a"}'
+        values: 0x9 1x139 0x9
+      - series: 'keyraft_backup_newer_clients{job="keyraft",instance="b"}'
+        values: 2x159
+      - series: 'keyraft_approval_requests{job="keyraft",instance="a"}'
+        values: 0x9 1x139 0x9
+      - series: 'keyraft_approval_requests{job="keyraft",instance="b"}'
+        values: 2x159
+      - series: 'keyraft_suspended_approval_rules{job="keyraft",instance="a"}'
+        values: 0x9 1x139 0x9
+      - series: 'keyraft_suspended_approval_rules{job="keyraft",instance="b"}'
+        values: 2x159
+      - series: 'keyraft_suspended_operators{job="keyraft",instance="a"}'
+        values: 0x9 1x139 0x9
+      - series: 'keyraft_suspended_operators{job="keyraft",instance="b"}'
+        values: 2x159
+      - series: 'keyraft_stored_certificates_expiring{job="keyraft",instance="a"}'
+        values: 0x9 1x139 0x9
+      - series: 'keyraft_stored_certificates_expiring{job="keyraft",instance="b"}'
+        values: 2x159
+      - series: 'keyraft_recovery_key_machines{job="keyraft",instance="a"}'
+        values: 0x9 1x139 0x9
+      - series: 'keyraft_recovery_key_machines{job="keyraft",instance="b"}'
+        values: 2x159
+      - series: 'keyraft_removed_machines_with_secrets{job="keyraft",instance="a"}'
+        values: 0x9 1x139 0x9
+      - series: 'keyraft_removed_machines_with_secrets{job="keyraft",instance="b"}'
+        values: 2x159
+      - series: 'keyraft_domain_warnings{job="keyraft",instance="a"}'
+        values: 0x9 1x139 0x9
+      - series: 'keyraft_domain_warnings{job="keyraft",instance="b"}'
+        values: 2x159
+    alert_rule_test:
+      - { eval_time: 24m, alertname: KeyraftBackupDatedInFuture, exp_alerts: [] }
+      - eval_time: 26m
+        alertname: KeyraftBackupDatedInFuture
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "The last backup of keyraft is dated in the future"
+              description: "Its age is not known. Correct the clock, and create a backup: 'keyraft status' has the command."
+      - { eval_time: 155m, alertname: KeyraftBackupDatedInFuture, exp_alerts: [] }
+      - { eval_time: 129m, alertname: KeyraftClientsNotBackedUp, exp_alerts: [] }
+      - eval_time: 131m
+        alertname: KeyraftClientsNotBackedUp
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "The last backup of keyraft lacks the certificates of 1 KMIP clients"
+              description: "A restored group would refuse them. Create a backup: 'keyraft status' has the command."
+      - { eval_time: 155m, alertname: KeyraftClientsNotBackedUp, exp_alerts: [] }
+      - { eval_time: 24m, alertname: KeyraftApprovalWaits, exp_alerts: [] }
+      - eval_time: 26m
+        alertname: KeyraftApprovalWaits
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "Requests of keyraft that wait for approval, or to be run: 1"
+              description: "'keyraft approval list' shows them. Approve and run them, or cancel them."
+      - { eval_time: 155m, alertname: KeyraftApprovalWaits, exp_alerts: [] }
+      - { eval_time: 24m, alertname: KeyraftApprovalRulesSuspended, exp_alerts: [] }
+      - eval_time: 26m
+        alertname: KeyraftApprovalRulesSuspended
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "Approval rules of keyraft that are suspended since its restore: 1"
+              description: "One operator can do everything. Run 'keyraft approval set' or 'keyraft approval reset'."
+      - { eval_time: 155m, alertname: KeyraftApprovalRulesSuspended, exp_alerts: [] }
+      - { eval_time: 24m, alertname: KeyraftOperatorsSuspended, exp_alerts: [] }
+      - eval_time: 26m
+        alertname: KeyraftOperatorsSuspended
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "Operators of keyraft that are suspended: 1"
+              description: "Run 'keyraft operator remove', or 'keyraft operator resume' once only its owner has its key."
+      - { eval_time: 155m, alertname: KeyraftOperatorsSuspended, exp_alerts: [] }
+      - { eval_time: 14m, alertname: KeyraftStoredCertificateExpires, exp_alerts: [] }
+      - eval_time: 16m
+        alertname: KeyraftStoredCertificateExpires
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "Certificates in keyraft that have less than 30 days left: 1"
+              description: "'keyraft status' names them. Import their successors, or delete them."
+      - { eval_time: 155m, alertname: KeyraftStoredCertificateExpires, exp_alerts: [] }
+      - { eval_time: 129m, alertname: KeyraftRecoveryKeyOnMember, exp_alerts: [] }
+      - eval_time: 131m
+        alertname: KeyraftRecoveryKeyOnMember
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "The private recovery key of keyraft is on a member's machine"
+              description: "'keyraft status' names the member. Move the key to an offline place."
+      - { eval_time: 155m, alertname: KeyraftRecoveryKeyOnMember, exp_alerts: [] }
+      - { eval_time: 129m, alertname: KeyraftRemovedMachineKnowsSecrets, exp_alerts: [] }
+      - eval_time: 131m
+        alertname: KeyraftRemovedMachineKnowsSecrets
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "Removed machines that know secrets of keyraft: 1"
+              description: "'keyraft status' names the secrets. Replace them, or wipe the machines."
+      - { eval_time: 155m, alertname: KeyraftRemovedMachineKnowsSecrets, exp_alerts: [] }
+      - { eval_time: 24m, alertname: KeyraftDomainsDoNotOverlap, exp_alerts: [] }
+      - eval_time: 26m
+        alertname: KeyraftDomainsDoNotOverlap
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "The members of keyraft lack a common cloning domain"
+              description: "See 'keyraft domain list', and add a common one with 'keyraft domain add'."
+      - { eval_time: 155m, alertname: KeyraftDomainsDoNotOverlap, exp_alerts: [] }
+
+  - name: the status counts the changes of the primary
+    interval: 1m
+    input_series:
+      - series: 'keyraft_primary_changes{job="keyraft",instance="a"}'
+        values: 5 5 6 6
+    alert_rule_test:
+      - { eval_time: 1m, alertname: KeyraftPrimaryChangesOften, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: KeyraftPrimaryChangesOften
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "The primary of keyraft changes often"
+              description: "Look for an overloaded machine, disk or network (KR1011)."
