@@ -227,7 +227,7 @@ fn single_member_works_from_init_to_shutdown() {
     assert_eq!((created["member"].as_str(), created["recoverable"].as_bool()), (Some("m1"), Some(false)));
     member.expect_error("init", 4, "already contains a member's data");
     member.expect_error("join invitation", 4, "already contains a member's data");
-    member.expect_error("status", 7, "keyraft serve");
+    member.expect_error("status", 7, " serve', or specify another socket");
     assert!(member.json("check")["errors"].as_array().is_some_and(Vec::is_empty));
 
     member.serve();

@@ -1,5 +1,8 @@
 mod agreement;
+mod attention;
 mod causes;
+mod installations;
+mod returning;
 mod service;
 
 use super::show;
@@ -75,6 +78,11 @@ fn status_of_a_degraded_group() {
         "DEGRADED: 1 of 2 members serve; keys can be used, but CANNOT be changed: 1 of 2 voters answer, 2 are needed; \
          if one more fails, no key can be used or changed\n  \
          - m2 ('b') is out of sync: unreachable since 2024-02-29T23:55:59.000Z (4 min)\n\
+         \n\
+         what to do:\n  \
+         - Restore the quorum: start the members that are down, or repair the network. The other members may still \
+         have a quorum, so check one of them too. (KR1003)\n      keyraft status\n  \
+         - Start m2 ('b') on its machine, or repair the network to b:1. (KR1103)\n      systemctl start keyraft\n\
          \n\
          service mode balanced: m1 serves, because it is active and in sync\n\
          \n\
@@ -283,11 +291,15 @@ fn removed_members_and_frequent_leader_changes_are_shown() {
         group.removed = vec![removed.clone()];
         group.leader_changes = 30;
     };
-    let notes = "OK, no redundancy: 2 of 2 members in sync; if one fails, keys cannot be changed\n  - the primary changed 30 \
-                 times in 5 min: look for an overloaded machine, disk or network\n  - m3 ('c\\u0007') \
-                 was removed from the group at 2024-02-29T23:59:59.000Z\n\n";
+    let notes = "OK, no redundancy: 2 of 2 members in sync; if one fails, keys cannot be changed; 1 item needs \
+                 ATTENTION\n  - m3 ('c\\u0007') was removed from the group at 2024-02-29T23:59:59.000Z\n\n";
     let two = view(2, &[], change);
     assert!(two.text.starts_with(notes), "{}", two.text);
+    assert!(
+        two.text.contains("\n  - the primary changed 30 times in 5 min: look for an overloaded"),
+        "{}",
+        two.text
+    );
     assert_eq!(two.json["well"], false);
     assert!(!view(3, &[], change).text.contains("removed"), "three members tolerate a loss without it");
 }

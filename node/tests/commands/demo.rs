@@ -138,3 +138,29 @@ fn other_directories_are_left_alone() {
         "./broken ./broken/demo.json ./empty ./mine ./mine/file\n"
     );
 }
+
+#[test]
+fn advice_starts_a_lost_member_and_creates_a_backup() {
+    let trial = Trial::new();
+    trial.start("");
+    trial.run(". trial/env; keyraft key create aes:256 --label new; kill -9 $(cat trial/b/pid)");
+    let status_when = |is_ready: &dyn Fn(&Value) -> bool| {
+        let ask = |_| {
+            std::thread::sleep(std::time::Duration::from_millis(200));
+            serde_json::from_slice(&trial.shell(". trial/env; keyraft status --json").stdout).ok()
+        };
+        (0..300).filter_map(ask).find(is_ready).expect("the status comes")
+    };
+    let is_lost = |status: &Value| status["members"][1]["in_sync"] == false && status["can_change"] == true;
+    let start = status_when(&is_lost)["steps"][0]["command"].as_str().expect("is a command").to_string();
+    assert!(start.contains(" demo --start /"), "{start}");
+    let error = String::from_utf8(trial.shell("keyraft --config trial/b/keyraft.toml key list").stderr);
+    assert!(error.as_ref().is_ok_and(|error| error.contains(&start)), "{error:?}");
+    trial.run(&start);
+
+    let well = status_when(&|status| status["well"] == true && status["attention"][0]["kind"] == "backup");
+    let socket = well["members"][2]["socket"].as_str().expect("is a path");
+    trial.run(&format!("cd /; keyraft --socket '{socket}' member list"));
+    trial.run(well["attention"][0]["step"]["command"].as_str().expect("is a command"));
+    status_when(&|status| status["well"] == true && status["attention"] == serde_json::json!([]));
+}

@@ -5,17 +5,36 @@ use crate::status::dashboard::snapshot::Snapshot;
 use crate::status::dashboard::view::view as dashboard;
 use keyraft::Verdict;
 use keyraft_engine::telemetry::{OwnStatus, status_metrics};
-use keyraft_protocol::{ApiError, BackupStatus, FailureKind, ScrubStatus, Standing};
+use keyraft_protocol::{
+    ApiError, BackupStatus, CallerKind, CallerReport, FailureKind, Principal, ScrubStatus, Standing,
+};
 use serde_json::Value;
 
-const BACKUP: BackupStatus =
-    BackupStatus { has_recovery_key: true, last: Some(UnixMillis(7_000)), newer_keys: 4 };
+const BACKUP: BackupStatus = BackupStatus { has_recovery_key: true, last: Some(NOW), newer_keys: 0 };
 
 /// What happens to a healthy group of three, which m1 describes.
-type Change = fn(&mut GroupStatus, &mut [MemberHealth], &mut Details);
+pub(super) type Change = fn(&mut GroupStatus, &mut [MemberHealth], &mut Details);
 
-const CASES: [(Change, Verdict); 9] = [
+const CASES: [(Change, Verdict); 10] = [
     (|_, _, _| (), Verdict::Ok),
+    (
+        |_, reports, details| {
+            details.backup = Some(BackupStatus { last: None, newer_keys: 4, ..BACKUP });
+            let caller = |name: &str, kind, connections| CallerReport {
+                client: Principal(name.into()),
+                kind,
+                is_removed: false,
+                connections,
+                activity: None,
+            };
+            reports[0].report.as_mut().expect("answers").callers = Some(vec![
+                caller("client:web", CallerKind::Application, 2),
+                caller("client:old", CallerKind::Application, 0),
+                caller("uid:0", CallerKind::CommandLine, 5),
+            ]);
+        },
+        Verdict::Ok,
+    ),
     (|group, _, _| group.members[2].voter = false, Verdict::NoRedundancy),
     (|group, reports, _| (group.members[2].in_sync, reports[2].report) = (false, None), Verdict::Degraded),
     (
@@ -38,7 +57,7 @@ const CASES: [(Change, Verdict); 9] = [
     (|group, _, _| group.is_from_removed_member = true, Verdict::Down),
 ];
 
-fn answers(change: Change) -> (GroupStatus, Vec<MemberHealth>, Details) {
+pub(super) fn answers(change: Change) -> (GroupStatus, Vec<MemberHealth>, Details) {
     let mut group = GroupStatus { primary: Some(MemberId(1)), pending: 5, ..group_of(3) };
     let mut reports = Vec::from_iter((1..=3).map(|id| health(id, Some(report(TokenHealth::Healthy, &[])))));
     let mut details = Details {
@@ -81,10 +100,13 @@ fn text_json_library_and_dashboard_agree() {
                 .map_while(|line| line.strip_prefix("  - ").or(line.starts_with(start).then_some(line))),
         );
         assert_eq!(json!(lines[..=problems.len()]), json!([&[&library.summary][..], &problems[..]].concat()));
-        assert!(verdict == Verdict::Down || lines[1 + problems.len()..] == library.warnings[..], "{text}");
+        let notes = &library.warnings[library.attention.len()..];
+        assert!(verdict == Verdict::Down || lines[1 + problems.len()..] == *notes, "{text}");
         for view in [&json, &page] {
             let shown = json!([view["summary"], view["findings"], view["notes"], view["can_change"]]);
-            assert_eq!(shown, json!([library.summary, problems, library.warnings, library.can_change]));
+            assert_eq!(shown, json!([library.summary, problems, notes, library.can_change]));
+            let items = Vec::from_iter(library.attention.iter().map(|item| &item.message));
+            assert_eq!(column(&view["attention"], "text"), json!(items));
             let in_sync = Vec::from_iter(library.members.iter().map(|member| member.is_in_sync));
             assert_eq!(column(&view["members"], "in_sync"), json!(in_sync));
         }
@@ -95,32 +117,41 @@ fn text_json_library_and_dashboard_agree() {
     }
 }
 
+/// The metrics of m1.
+pub(super) fn metrics_of(change: Change) -> String {
+    let (group, reports, details) = answers(change);
+    let certificates = details.certificates.map(|it| (it.expiries, it.newer_than_backup.len() as u64));
+    let (expiries, clients_newer_than_backup) = certificates.unwrap_or_default();
+    let own = OwnStatus {
+        group,
+        health: reports[0].report.clone().expect("m1 answers"),
+        conflicts: details.standing.iter().flat_map(|standing| standing.conflicts.clone()).collect(),
+        scrub: details.scrubs[0].1.clone().expect("m1 answers"),
+        now: NOW,
+        backup: details.backup.expect("is known"),
+        clients_newer_than_backup,
+        suspended_rules: details.approval_rules.suspended.len() as u64,
+        open_items: details.open_items,
+        lock: Default::default(),
+        expiries,
+        partitions: Vec::new(),
+        leads_a_quorum: true,
+        evicted_keys: 0,
+        token_queue: 0,
+        token_calls: 7,
+    };
+    status_metrics(&own).expect("encodes")
+}
+
 #[test]
 fn metrics_agree_with_the_report() {
     for (change, _) in CASES {
         let (group, reports, details) = answers(change);
-        let Some((_, Some(scrub))) = details.scrubs.first().cloned() else { continue };
-        let conflicts = details.standing.iter().flat_map(|standing| standing.conflicts.clone()).collect();
+        if details.failure.is_some() {
+            continue;
+        }
         let json = show(&assess(&group, Some(&reports), details)).json;
-        let own = OwnStatus {
-            group,
-            health: reports[0].report.clone().expect("m1 answers"),
-            conflicts,
-            scrub,
-            now: NOW,
-            backup: BACKUP,
-            clients_newer_than_backup: 0,
-            suspended_rules: 0,
-            open_items: Default::default(),
-            lock: Default::default(),
-            expiries: Vec::new(),
-            partitions: Vec::new(),
-            leads_a_quorum: true,
-            evicted_keys: 0,
-            token_queue: 0,
-            token_calls: 7,
-        };
-        let (metrics, m1) = (status_metrics(&own).expect("encodes"), &json["members"][0]);
+        let (metrics, m1) = (metrics_of(change), &json["members"][0]);
         let count = |list: &Value, of: fn(&&Value) -> bool| {
             json!(list.as_array().expect("a list").iter().filter(of).count())
         };
@@ -140,6 +171,12 @@ fn metrics_agree_with_the_report() {
             ("backup_newer_values", json["backup"]["newer_values"].clone()),
             ("suspended_clients", count(&json["suspended_clients"], |_| true)),
             ("scrub_unrepaired", m1["scrub"]["unrepaired"].clone()),
+            ("primary_changes", json["leader_changes"].clone()),
+            ("starting", json["starting"].clone()),
+            (
+                "connected_applications",
+                count(&json["callers"], |it| it["connected"] == true && it["kind"] == "application"),
+            ),
             ("token_calls_total", json!(7)),
         ] {
             let expected = expected.as_bool().map(u64::from).or(expected.as_u64()).expect("a number");

@@ -42,7 +42,7 @@ fn failed_lookup_is_named_in_place_of_the_process() {
         let (findings, text) = status_of_m2(reason, answers, &details);
         assert_eq!(findings.as_array().map(Vec::len), Some(1), "{findings}");
         assert!(
-            text.contains("lookup of b:1 fails at m1 (unknown)") && !text.contains("keyraft serve"),
+            text.contains("lookup of b:1 fails at m1 (unknown)") && !text.contains("start it on its machine"),
             "{text}"
         );
     }

@@ -18,7 +18,7 @@ use keyraft_tests::{Group, eventually};
 use std::fs;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 const FIRST_CA: &str = "-CAfile web/authority.pem";
 
@@ -63,6 +63,57 @@ async fn restore_backup(group: &mut Group) {
     group.json(0, &restore("keys.backup", "recovery.key")).await;
     group.start(0).await;
     run_json(group, "client resume --all").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_tells_connected_applications_from_past_callers_and_operators() {
+    use keyraft_tests::test_application::log_in;
+    let group = &mut Group::prepare(&[Embedded]);
+    let port = open_port(group, 0, "");
+    group.create_group().await;
+    keyraft_tests::clients::set_user_pin(group).await;
+    for line in ["client add web", "client add idle", "client add gone", "operator add ann"] {
+        run_json(group, &format!("{line} --out {}", line.rsplit(' ').next().expect("has a name"))).await;
+    }
+    run_json(group, "--operator ann key list").await;
+    let (_idle, _) = log_in(&group.path("idle/client.toml"));
+    log_in(&group.path("gone/client.toml")).0.kill();
+    run_json(group, "client remove gone").await;
+    // It sends nothing, and ends with its input.
+    let arguments = format!("s_client -cert web/certificate.pem -key web/key.pem -connect 127.0.0.1:{port}");
+    let mut openssl = Command::new("openssl");
+    openssl
+        .args(arguments.split(' '))
+        .current_dir(group.path(""))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null());
+    let mut kmip = openssl.spawn().expect("starts");
+
+    let wait_for = async |expected: &[&str]| {
+        eventually(async || {
+            let status = run_json(group, "status").await;
+            let rows = status["callers"].as_array().into_iter().flatten();
+            let mut found = Vec::from_iter(rows.map(|it| {
+                let flags = ["connected", "removed"].into_iter().filter(|flag| it[flag] == true);
+                let name =
+                    if it["kind"] == "command_line" { "-" } else { it["name"].as_str().unwrap_or_default() };
+                format!("{name} {} {}", it["kind"], String::from_iter(flags)).replace('"', "")
+            }));
+            found.sort();
+            if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
+        })
+        .await;
+    };
+    let others = [
+        "- command_line connected",
+        "ann operator ",
+        "gone application removed",
+        "idle application connected",
+    ];
+    wait_for(&[&others[..], &["web application connected"]].concat()).await;
+    drop(kmip.stdin.take());
+    kmip.wait().expect("ends");
+    wait_for(&others).await;
 }
 
 #[tokio::test]

@@ -129,14 +129,16 @@ impl Installation {
         }
         let task = if status["well"] != true {
             Err(unexpected())
-        } else if says("notes", "has not used its new one") {
+        } else if says("attention", "has not used its new one") {
             Ok(Some(Install))
-        } else if says("notes", "keyraft client renew db") {
+        } else if says("attention", " client renew db") {
             Ok(Some(Renew))
-        } else if status["backup"]["newer_keys"] != 0 || says("notes", "keyraft backup create") {
+        } else if status["backup"]["newer_keys"] != 0 || says("attention", " backup create") {
             Ok(Some(Backup))
         } else {
-            (status["notes"] == json!([])).then_some(None).ok_or_else(unexpected)
+            (status["notes"] == json!([]) && status["attention"] == json!([]))
+                .then_some(None)
+                .ok_or_else(unexpected)
         }?;
         let is_done = task.is_some_and(|task| self.done.contains(&(self.week, task)));
         if is_done { Err(unexpected()) } else { Ok(task) }

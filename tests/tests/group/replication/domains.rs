@@ -53,7 +53,7 @@ async fn member_joins_only_through_a_member_with_a_common_domain() {
     group.start(2).await;
     group.wait_in_sync().await;
     assert!(run(&group, 2, "key list", Exit::Done).await.contains("before"));
-    assert!(group.json(0, &["status"]).await["notes"].to_string().contains(WARNING));
+    assert!(group.json(0, &["status"]).await["attention"].to_string().contains(WARNING));
     for (line, exit) in [("domain list", Exit::Done), ("check", Exit::CheckFailed)] {
         assert!(run(&group, 0, line, exit).await.contains(WARNING), "{line}");
     }

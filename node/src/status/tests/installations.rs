@@ -1,0 +1,93 @@
+//! Commands fit the caller, and the way in which the members are run.
+
+use super::*;
+use keyraft::operations::status::{DEFAULT_CONFIG, Invocation};
+use keyraft_protocol::{Deployment, Launcher};
+use std::path::Path;
+
+/// At n1, which is run in this way, n3 is silent. Returns the commands that start n3, check it, list the members, and
+/// create a backup.
+fn commands(launcher: Launcher, config: &str, caller: Invocation, is_one_machine: bool) -> [String; 4] {
+    let mut group = group_of(3);
+    if !is_one_machine {
+        group.members[2].address = "far:1".into();
+    }
+    let has_backup_timer = matches!(launcher, Launcher::Systemd { .. });
+    let deployment =
+        Some(Deployment { launcher, config: config.into(), socket: "/s".into(), has_backup_timer });
+    let own = MemberHealthReport { deployment, ..report(TokenHealth::Healthy, &[]) };
+    let reports =
+        vec![health(1, Some(own)), health(2, Some(report(TokenHealth::Healthy, &[]))), health(3, None)];
+    let answers = Answers { group, reports: Some(reports), refusal: None, details: Details::default() };
+    let StatusReport { steps, installation, .. } = StatusReport::for_caller(&answers, NOW, caller);
+    let check = installation.on_machine(MemberId(3), "check");
+    [steps[0].command.clone(), check, installation.keyraft("member list"), installation.backup()]
+}
+
+fn with_config(path: &str) -> Invocation {
+    Invocation::default().with_config(Path::new(path))
+}
+
+#[test]
+fn unit_is_started_and_backed_up_by_systemd() {
+    let unit = || Launcher::Systemd { unit: "keyraft.service".into(), is_user_unit: false };
+    assert_eq!(
+        commands(unit(), DEFAULT_CONFIG, with_config(DEFAULT_CONFIG), false),
+        [
+            "systemctl start keyraft",
+            "keyraft check",
+            "keyraft member list",
+            "systemctl start keyraft-backup.service"
+        ]
+    );
+    let remote = Invocation::new("/opt/keyraft").as_operator(Path::new("/home/ann/my folder"), Some("a:1"));
+    assert_eq!(
+        commands(unit(), DEFAULT_CONFIG, remote, false),
+        [
+            "systemctl start keyraft",
+            "keyraft check",
+            "/opt/keyraft --operator '/home/ann/my folder' --via a:1 member list",
+            "/opt/keyraft --operator '/home/ann/my folder' --via a:1 backup create keyraft-2024-02-29.backup"
+        ]
+    );
+}
+
+#[test]
+fn silent_member_is_not_started_with_the_configuration_of_another() {
+    let start =
+        |config, is_one_machine| commands(Launcher::Shell, config, with_config(config), is_one_machine);
+    assert_eq!(start("/srv/n1.toml", true)[0], "keyraft --config /srv/n3.toml serve");
+    assert_eq!(start("/srv/one.toml", true)[0], "keyraft --config CONFIG serve");
+    assert_eq!(start("/srv/one.toml", false)[0], "keyraft --config /srv/one.toml serve");
+
+    let at_socket = Invocation::default().at_socket(Path::new("/run/x;y"));
+    let demo = commands(Launcher::Demo("/a $b".into()), "/a $b/n1/keyraft.toml", at_socket, true);
+    assert_eq!(
+        demo[..3],
+        [
+            "keyraft demo --start '/a $b'",
+            "keyraft --config '/a $b/n3/keyraft.toml' check",
+            "keyraft --socket '/run/x;y' member list"
+        ]
+    );
+}
+
+#[test]
+fn commands_for_containers_run_inside_them() {
+    let pod = Launcher::Kubernetes { pod: "n1".into(), namespace: Some("keys".into()) };
+    assert_eq!(
+        commands(pod, "/c.toml", with_config("/c.toml"), false),
+        [
+            "kubectl --namespace keys describe pod n3",
+            "kubectl --namespace keys exec n3 -- keyraft --config /c.toml check",
+            "kubectl --namespace keys exec n1 -- keyraft --config /c.toml member list",
+            "kubectl --namespace keys exec n1 -- keyraft --config /c.toml backup create - > keyraft-2024-02-29.backup"
+        ]
+    );
+    let container = Launcher::Container { runtime: "podman".into(), id: "3f2a".into() };
+    let [start, _, list, _] = commands(container, "/c.toml", with_config("/c.toml"), false);
+    assert_eq!(
+        [start, list],
+        ["podman start CONTAINER", "podman exec 3f2a keyraft --config /c.toml member list"]
+    );
+}
