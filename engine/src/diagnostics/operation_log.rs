@@ -510,7 +510,7 @@ impl OperationLog {
                 BTreeSet::from_iter(state.access().operators().map(|(it, _)| Principal::of_operator(it)));
             let reports = all.into_iter().map(|((client, kind), (connections, activity))| {
                 let is_removed = match client.application() {
-                    Some(name) => !state.applications().contains(&name),
+                    Some(name) => state.applications().key_of(&name).is_none(),
                     None => client.operator_name().is_some() && !operators.contains(&client),
                 };
                 CallerReport { client, kind, is_removed, connections, activity }
