@@ -133,6 +133,9 @@ impl SocketClient {
                     Some(reason) => {
                         format!("it is started again by itself. Its last attempt ended with: {reason}")
                     }
+                    None if RestartNote::is_supervised(self.path()) => {
+                        "the member is starting: try again in a few seconds".into()
+                    }
                     None => {
                         let start = start()
                             .unwrap_or_else(|| "start the member as usual, or with 'keyraft serve'".into());
