@@ -1,8 +1,10 @@
 //! What an auditor asks: which uses are recorded, whether the group has made a signature, and what the logs lack.
 
+use super::partition_table::connection::{Connection, with_certificate};
 use cryptoki_sys::CKM_ECDSA;
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, ClientId, Curve, KeyAlgorithm, LogIndex, Mechanism, RequestId, UseKind,
+    AttributeType, AttributeValue, ClientId, Curve, KeyAlgorithm, LogIndex, Mechanism, MemberId, ObjectId,
+    PartitionId, RequestId, UseKind,
 };
 use keyraft_engine::audit::{self, Record};
 use keyraft_node::exit::Exit;
@@ -10,6 +12,7 @@ use keyraft_protocol::{
     Answer, Change, ClientRequest, CreateMethod, KeyRef, OperatorCall, Persistence, SecretBytes, SlotAnswer,
     SlotRequest,
 };
+use keyraft_protocol::{AuditRequest, AuditSearch, FailureKind, Hello, Request};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::set_user_pin;
 use keyraft_tests::commands::{make_primary, remove_member, run, run_json, shell};
@@ -376,4 +379,41 @@ async fn member_that_leaves_by_itself_hands_its_log_over() {
     .await;
     assert_eq!(find(&group, "root.csr --key root", "made").await["records"][0]["member"], "m2");
     find(&group, "foreign.pem --key root", "not-made").await;
+}
+
+/// The command never sends these requests, so the member has to refuse them.
+#[tokio::test]
+async fn member_searches_only_for_keys_of_a_limited_operators_partitions() {
+    let group = form(1).await;
+    shell(&group, "$K partition create ca; $K operator add team --partition default --out team").await;
+    let mut keys = Vec::new();
+    for partition in ["default", "ca"] {
+        run_json(&group, &format!("key create ec:p256 --label root --partition {partition}")).await;
+        let shown = run_json(&group, &format!("key show root --partition {partition}")).await;
+        keys.push(ObjectId(shown["object"].as_u64().expect("has an id")));
+    }
+    let (holder, address) = (MemberId(1), group.status(0).await.members.remove(0).address);
+    let team = Connection::open(with_certificate(&group.path("team"), &address), Hello::anonymous());
+    let refusal =
+        |request| team.send(Request::Client(ClientRequest::Audit(request))).err().map(|error| error.kind);
+    let search = |partition, key| {
+        let signatures = Default::default();
+        AuditRequest::Search(
+            AuditSearch { nonce: 1, holder, of: holder, partition, key, signatures, data: None }.into(),
+        )
+    };
+    assert_eq!(refusal(search(PartitionId::DEFAULT, keys[0])), None);
+    for key in [keys[1], ObjectId(99)] {
+        assert_eq!(refusal(search(PartitionId::DEFAULT, key)), Some(FailureKind::Refused));
+    }
+    for request in [
+        search(PartitionId(PartitionId::DEFAULT.0 + 1), keys[1]),
+        AuditRequest::Files(holder),
+        AuditRequest::Former(holder),
+        AuditRequest::FormerFiles(holder, holder),
+        AuditRequest::HandOver(holder),
+        AuditRequest::Close,
+    ] {
+        assert_eq!(refusal(request), Some(FailureKind::Forbidden));
+    }
 }

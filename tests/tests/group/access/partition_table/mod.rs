@@ -1,7 +1,7 @@
 //! Sends every request of the protocol and every KMIP operation as every kind of client, to the primary and to another
 //! member. The expected results are written in the tables, and owe nothing to those of the members.
 
-mod connection; // without the module
+pub(super) mod connection; // without the module
 mod kmip; // the table of KMIP's operations
 mod request_rows; // the table of all requests
 mod rows; // the form of the tables
