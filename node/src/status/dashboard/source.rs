@@ -6,7 +6,7 @@
 
 use super::outage::{Absence, Outage, Remembered};
 use super::snapshot::Snapshot;
-use crate::cli::Global;
+use crate::cli::global::Global;
 use crate::config::Config;
 use crate::exit::{CommandError, Exit, Result};
 use crate::member_client::{MemberClient, Requests, SocketClient};
