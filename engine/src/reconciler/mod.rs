@@ -28,6 +28,8 @@
 //! - **Attributes stay on disk.** Of an object's attributes, the replicated state contains only the class. The index in
 //!   memory contains the object's flags, its label, the value of a public key, and hashes of the other attributes.
 //!   Everything else is read from the envelope when it is needed.
+//! - **Diagnostics read no list of all objects.** Each round also updates the `catalog`, which orders the finalized objects
+//!   by name, by expiry and by the members that can hold them.
 //! - **Written values are indexed together.** No token holds a data object, so the reconciler collects their writes for
 //!   10 ms. Any other change of an object ends that wait, and so does a search. The index of values does not wait,
 //!   because it must read each content before a later write lets the store delete it.
