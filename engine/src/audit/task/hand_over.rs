@@ -71,7 +71,8 @@ impl AuditLog {
 
     pub(super) fn stay_if_not_removed(&self) {
         let since = self.status.read().leaving_since;
-        if since.is_some_and(|since| self.cx.clock.now() >= since + AUDIT_LEAVING_MAX) {
+        let is_late = since.is_some_and(|since| self.cx.clock.now() >= since + AUDIT_LEAVING_MAX);
+        if is_late && !self.has_removed(self.cx.me) {
             self.record_own(Record::new(MEMBER_STAY));
             self.status.write().leaving_since.take_if(|latest| Some(*latest) == since);
         }
