@@ -24,9 +24,10 @@ pub fn show(report: &StatusReport) -> CommandOutput {
     }
     if !report.attention.is_empty() {
         text += "\n\nneeds attention:";
-        text.extend(
-            report.attention.iter().map(|it| format!("\n  - {}\n    {}", it.text, step_lines(&it.step))),
-        );
+        for items in report.attention.chunk_by(|one, next| one.step == next.step) {
+            text += &bullets(items.iter().map(|item| &item.text));
+            text += &format!("\n    {}", step_lines(&items[0].step));
+        }
     }
     if report.describes_group {
         let clients = facts.service.clients.iter().flat_map(|client| ["\n", &client.sentence]);

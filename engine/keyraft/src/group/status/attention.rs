@@ -282,18 +282,16 @@ impl Items<'_> {
             }
         }
         let clients = details.certificates.as_ref().map_or(&[][..], |report| &report.newer_than_backup);
-        let lacked = match clients {
-            [] => return,
-            [client] => {
-                format!("the certificate of the client {client}, so a restored group would refuse it")
-            }
-            _ => format!(
-                "the certificates of {} clients, such as {}, so a restored group would refuse them",
-                clients.len(),
-                listed(clients.iter().take(CLIENTS_NAMED_MAX))
-            ),
-        };
-        self.add_step(Kind::Backup, &format!("the last backup lacks {lacked}"), first);
+        for client in clients.iter().take(CLIENTS_NAMED_MAX) {
+            let text = format!(
+                "the last backup lacks the certificate of the client {client}, so a restored group would refuse it"
+            );
+            self.add_step(Kind::Backup, &text, first.clone());
+        }
+        if let more @ 1.. = clients.len().saturating_sub(CLIENTS_NAMED_MAX) {
+            let text = format!("the last backup lacks the certificates of {more} more clients");
+            self.add_step(Kind::Backup, &text, first);
+        }
     }
 }
 
