@@ -58,7 +58,12 @@ fn status_follows_the_group_and_members_have_names() {
     assert!(watch.wait().expect("ends").success());
 
     b.child = Some(b.command("serve").stderr(Stdio::null()).spawn().expect("starts"));
-    assert!(wait_for_exit(&b, "status", 12).starts_with("DOWN"));
+    let mut answers = (0..300).map(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        wait_for_exit(&b, "status", 12)
+    });
+    let alone = answers.find(|text| !text.starts_with("STARTING")).expect("its start ends");
+    assert!(alone.starts_with("DOWN"), "{alone}");
     a.serve();
     wait_for_exit(&b, "status", 0);
     check_tables(&a);
