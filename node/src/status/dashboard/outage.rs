@@ -3,7 +3,7 @@
 use super::snapshot::Snapshot;
 use crate::exit::{CommandError, Exit};
 use keyraft::operations::status::{Installation, StatusReport, Step};
-use keyraft_core::domain::{GroupId, MemberId};
+use keyraft_core::domain::{GroupId, LeaveReason, MemberId};
 use serde_json::{Value, json};
 
 /// Why the home member is not asked.
@@ -26,7 +26,7 @@ impl Absence {
             Self::Hangs => "does not answer",
             Self::Starting => "is starting",
             Self::Restarting(_) => "is restarting",
-            Self::CutOff => "has no contact with a primary",
+            Self::CutOff => "no primary confirms",
         }
     }
 }
@@ -38,7 +38,7 @@ pub(super) struct Remembered {
     pub home: MemberId,
     /// The id, the name for sentences and the address of each member.
     members: Vec<(MemberId, String, String)>,
-    pub installation: Installation,
+    installation: Installation,
 }
 
 impl Remembered {
@@ -55,22 +55,26 @@ impl Remembered {
     }
 
     /// Says that the page is from another member.
-    pub fn detour(&self, absence: &Absence, snapshot: &Snapshot) -> String {
+    pub fn explain_detour(&self, absence: &Absence, snapshot: &mut Snapshot) {
         let (home, other) = (self.name(self.home), self.name(snapshot.report.facts.status.answered_by));
-        let limit = match snapshot.is_limited {
-            true => {
-                " It was asked as this machine's application, which learns only which members are in sync."
-            }
-            false => "",
-        };
-        format!(
-            "The dashboard was started at {home}, which {}. This page is from {other}.{limit}",
+        let mut text = format!(
+            "The dashboard was started at {home}, which {}. This page is from {other}.",
             absence.words()
-        )
+        );
+        if snapshot.is_limited {
+            text +=
+                " It was asked as this machine's application, which learns only which members are in sync.";
+            // The report cannot know how the members are run.
+            let members = snapshot.report.facts.status.members.iter();
+            let lost =
+                members.filter(|row| row.reason == Some(LeaveReason::Unreachable)).map(|row| row.member);
+            snapshot.report.steps = self.steps(absence, &Vec::from_iter(lost));
+        }
+        snapshot.detour = Some(text);
     }
 
-    /// How to get the home member back, and how to see the group meanwhile.
-    pub fn steps(&self, absence: &Absence) -> Vec<Step> {
+    /// How to get the home member and the lost ones back, and how to see the group meanwhile.
+    fn steps(&self, absence: &Absence, lost: &[MemberId]) -> Vec<Step> {
         let home = self.name(self.home);
         let own = match absence {
             Absence::Stopped => Some(self.start(self.home)),
@@ -82,13 +86,19 @@ impl Remembered {
                 format!("{home} is started again by itself. Its last attempt ended with: {reason}"),
                 None,
             )),
-            Absence::Starting | Absence::CutOff => None,
+            Absence::CutOff => Some(step(
+                format!("See what {home} says about itself, and check its network."),
+                Some(self.installation.keyraft("status")),
+            )),
+            Absence::Starting => None,
         };
-        let others = self.members.iter().filter(|(id, ..)| *id != self.home).map(|(id, name, address)| {
+        let (lost, others): (Vec<_>, Vec<_>) =
+            self.members.iter().filter(|(id, ..)| *id != self.home).partition(|(id, ..)| lost.contains(id));
+        let others = others.into_iter().take(OTHERS_NAMED_MAX).map(|(id, name, address)| {
             let text = format!("{name} at {address} may still serve. See the status on its machine.");
             step(text, Some(self.installation.on_machine(*id, "status")))
         });
-        own.into_iter().chain(others.take(OTHERS_NAMED_MAX)).collect()
+        own.into_iter().chain(lost.into_iter().map(|(id, ..)| self.start(*id))).chain(others).collect()
     }
 
     fn start(&self, member: MemberId) -> Step {
@@ -127,7 +137,7 @@ impl Outage {
             }
             Some(absence) => {
                 let reason = (*absence == Absence::Hangs).then_some(&error.message);
-                (format!("{} {}", group.name(group.home), absence.words()), reason, group.steps(absence))
+                (format!("{} {}", group.name(group.home), absence.words()), reason, group.steps(absence, &[]))
             }
             None => {
                 let text = |(_, name, address): &(MemberId, String, String)| format!("{name} at {address}");

@@ -65,8 +65,8 @@ impl Snapshot {
         let reports = Some(vec![MemberHealth { member: known.home, report: None, since }]);
         let details = Details { standing: Some(standing), ..Details::default() };
         let mut report = StatusReport::new(&Answers { group, reports, refusal: None, details }, Clock.unix());
-        // These would be incomplete, and their commands would ask the silent member.
-        report.attention.clear();
+        // They would ask the silent member.
+        report.attention.iter_mut().for_each(|item| item.step.command.clear());
         Ok(Self { is_limited: true, ..Self::of(report) })
     }
 

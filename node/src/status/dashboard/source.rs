@@ -1,8 +1,9 @@
 //! Which member the page asks.
 //!
-//! An operator's folder names all members, and its client fails over by itself. A socket leads to one member, here called
-//! the home member. If that one is lost, the dashboard goes on with what the user could use too: the sockets of other
-//! members on this machine, or else the certificate of this machine's applications, with which the others tell less.
+//! A socket leads to one member, here called the home member. If that one is lost, or no primary confirms it, the dashboard
+//! goes on with what the user could use too: the sockets of other members on this machine, or else the certificate of this
+//! machine's applications, with which the others tell less. An operator's client fails over by itself, but stays with a
+//! member that answers without a quorum. So the dashboard then asks the others one by one.
 
 use super::outage::{Absence, Outage, Remembered};
 use super::snapshot::Snapshot;
@@ -13,11 +14,13 @@ use crate::member_client::{MemberClient, Requests, SocketClient};
 use crate::serve::client_folder::CONFIG;
 use crate::serve::supervisor::RestartNote;
 use keyraft::operations::status::Invocation;
-use keyraft_client::{Sockets, config};
+use keyraft_client::operator_folder::OperatorFolder;
+use keyraft_client::{Credentials, MemberAddress, Sockets, config};
 use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::Name;
 use keyraft_core::limits;
-use keyraft_protocol::{FoundObjects, GroupStatus, typed};
+use keyraft_protocol::FoundObjects;
+use keyraft_protocol::typed::{self, TypedRequest};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -26,7 +29,7 @@ use std::time::Duration;
 
 /// How long the dashboard retries one request. It is enough for one failover.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long it waits for a socket of this machine after the home member has failed.
+/// How long it waits for the other members after the home member has failed.
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it waits for all answers of a refresh, including a connection to a member that hangs.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(7);
@@ -35,6 +38,8 @@ pub(super) struct Source {
     home: MemberClient,
     /// None with an operator's folder.
     socket: Option<PathBuf>,
+    /// Those of the operator, unless it has chosen one member.
+    credentials: Option<Credentials>,
     client_folder: Option<PathBuf>,
     invocation: Invocation,
     memory: Mutex<Memory>,
@@ -44,12 +49,19 @@ pub(super) struct Source {
 #[derive(Clone)]
 struct Memory {
     group: Remembered,
-    /// The sockets that the other members have named. Most are on other machines, where nothing answers.
-    neighbours: BTreeMap<PathBuf, SocketClient>,
+    /// The other members by their addresses, or by their sockets, most of which are on other machines and do not answer.
+    neighbours: BTreeMap<String, Neighbour>,
     /// The member that has given it.
     current: MemberClient,
     /// This machine's client, and since when it is needed.
     machine: Option<(MemberClient, UnixMillis)>,
+}
+
+#[derive(Clone)]
+struct Neighbour {
+    client: MemberClient,
+    /// The commands of the advice must not ask the lost member.
+    invocation: Invocation,
 }
 
 impl Source {
@@ -63,7 +75,12 @@ impl Source {
         let group = Remembered::of(&first.report, first.report.facts.status.answered_by);
         let memory = Memory { group, neighbours: BTreeMap::new(), current: home.clone(), machine: None };
         let client_folder = config.and_then(|config| config.client_folder);
-        let source = Self { home, socket, client_folder, invocation, memory: Mutex::new(memory) };
+        let folder =
+            global.operator.as_deref().filter(|_| global.via.is_none()).map(OperatorFolder::read).transpose();
+        let credentials =
+            folder.map_err(|why| CommandError::new(Exit::Config, why, ""))?.map(|it| it.credentials);
+        let source =
+            Self { home, socket, credentials, client_folder, invocation, memory: Mutex::new(memory) };
         source.remember(&first, &source.home, true);
         Ok(source)
     }
@@ -87,53 +104,60 @@ impl Source {
 
     async fn ask(&self) -> Result<Snapshot> {
         let limit = if self.socket.is_some() { limits::ATTEMPT } else { REQUEST_TIMEOUT };
-        let at_home = status_at(&self.home, limit).await;
-        let is_refused = at_home.as_ref().is_err_and(|error| error.exit == Exit::Refused);
-        let neighbour = match &at_home {
-            Ok(status) if knows_the_group(status) => None,
-            _ if is_refused => None,
-            _ => self.best_neighbour().await.filter(|(_, knows)| *knows || at_home.is_err()),
+        let at_home = match ask_once(&self.home, typed::status(), limit).await {
+            Ok(_) => Snapshot::fetch(&self.home, self.invocation.clone()).await,
+            Err(error) => Err(error),
         };
-        let mut snapshot = match (neighbour, &at_home) {
-            (Some((neighbour, _)), _) => {
-                // The commands of the advice must not ask the lost member.
-                let snapshot =
-                    Snapshot::fetch(&neighbour, self.invocation.at_socket(neighbour.path())).await?;
-                self.remember(&snapshot, &neighbour, false);
-                snapshot
-            }
-            (None, Ok(_)) => {
-                let snapshot = Snapshot::fetch(&self.home, self.invocation.clone()).await?;
-                self.remember(&snapshot, &self.home, true);
-                return Ok(snapshot);
-            }
-            (None, Err(error)) if is_refused => return Err(error.clone()),
-            (None, Err(error)) => self.ask_as_machine().await.ok_or_else(|| error.clone())?,
+        let other = match &at_home {
+            Ok(own) if own.report.facts.confirmed => None,
+            Err(error) if error.exit == Exit::Refused => None,
+            _ => self.ask_others(at_home.as_ref().ok()).await,
+        };
+        let Some(mut snapshot) = other else {
+            return at_home.inspect(|own| self.remember(own, &self.home, true));
         };
         let absence = match at_home {
-            Ok(status) if status.is_starting => Absence::Starting,
+            _ if self.socket.is_none() => return Ok(snapshot),
+            Ok(own) if own.report.starting => Absence::Starting,
             Ok(_) => Absence::CutOff,
             Err(_) => self.absence().await.unwrap_or(Absence::Stopped),
         };
-        let group = self.memory.lock().group.clone();
-        snapshot.detour = Some(group.detour(&absence, &snapshot));
-        if snapshot.is_limited {
-            snapshot.report.steps = group.steps(&absence);
-        }
+        self.memory.lock().group.explain_detour(&absence, &mut snapshot);
         Ok(snapshot)
     }
 
-    /// Another member of the same group on this machine, and whether it knows the group's present state.
-    async fn best_neighbour(&self) -> Option<(SocketClient, bool)> {
+    /// None unless another member knows more than the home member has said.
+    async fn ask_others(&self, own: Option<&Snapshot>) -> Option<Snapshot> {
+        let is_better = |is_confirmed: bool| is_confirmed || own.is_none();
+        if let Some((Neighbour { client, invocation }, is_confirmed)) = self.best_neighbour().await
+            && is_better(is_confirmed)
+        {
+            let snapshot = Snapshot::fetch(&client, invocation).await.ok()?;
+            self.remember(&snapshot, &client, false);
+            return Some(snapshot);
+        }
+        if own.is_some_and(|own| own.report.starting) {
+            return None;
+        }
+        self.ask_as_machine().await.filter(|snapshot| is_better(snapshot.report.facts.confirmed))
+    }
+
+    /// Another member of the same group, and whether a primary confirms it.
+    async fn best_neighbour(&self) -> Option<(Neighbour, bool)> {
         let Memory { group, neighbours, .. } = self.memory.lock().clone();
-        let (id, home) = (group.id, group.home);
-        let ask = |neighbour: SocketClient| async move {
-            let status = status_at(&neighbour, NEIGHBOUR_TIMEOUT).await.ok()?;
-            let is_other = status.group == id && status.answered_by != home && !status.is_from_removed_member;
-            is_other.then(|| (neighbour, knows_the_group(&status)))
+        let (id, home) = (group.id, self.socket.as_ref().map(|_| group.home));
+        let ask = |neighbour: Neighbour| async move {
+            let (status, standing) = tokio::join!(
+                ask_once(&neighbour.client, typed::status(), NEIGHBOUR_TIMEOUT),
+                ask_once(&neighbour.client, typed::standing(), NEIGHBOUR_TIMEOUT)
+            );
+            let status = status.ok()?;
+            let is_other =
+                status.group == id && Some(status.answered_by) != home && !status.is_from_removed_member;
+            is_other.then(|| (neighbour, standing.is_ok_and(|standing| standing.unconfirmed.is_none())))
         };
         let answers = futures::future::join_all(neighbours.into_values().map(ask)).await;
-        answers.into_iter().flatten().min_by_key(|(_, knows)| !knows)
+        answers.into_iter().flatten().min_by_key(|(_, is_confirmed)| !is_confirmed)
     }
 
     async fn ask_as_machine(&self) -> Option<Snapshot> {
@@ -154,16 +178,32 @@ impl Source {
         if is_home {
             memory.group = Remembered::of(report, home);
         }
-        if self.socket.is_none() {
-            return;
-        }
-        let others = report.facts.members.iter().filter(|row| row.member.member != home);
-        let sockets = others.filter_map(|row| row.socket.as_ref().map(PathBuf::from));
-        for socket in sockets.filter(|socket| Some(socket) != self.socket.as_ref()) {
-            if memory.neighbours.len() < limits::MEMBERS_MAX {
-                memory.neighbours.entry(socket.clone()).or_insert_with(|| SocketClient::new(socket));
+        for row in &report.facts.members {
+            let place = match self.socket {
+                Some(_) => row.socket.as_ref().filter(|_| row.member.member != home),
+                None => Some(&row.member.address),
+            };
+            if let Some(place) = place.filter(|place| !memory.neighbours.contains_key(*place))
+                && let Some(neighbour) = self.neighbour_at(place)
+            {
+                // If this drops a present member, the next answer brings it back.
+                if memory.neighbours.len() >= 2 * limits::MEMBERS_MAX {
+                    memory.neighbours.clear();
+                }
+                memory.neighbours.insert(place.clone(), neighbour);
             }
         }
+    }
+
+    /// Connects when it is first used.
+    fn neighbour_at(&self, place: &str) -> Option<Neighbour> {
+        let Some(own) = &self.socket else {
+            let address = MemberAddress::HostPort(place.into(), self.credentials.clone()?);
+            return Some(Neighbour { client: remote(vec![address]), invocation: self.invocation.clone() });
+        };
+        let socket = Some(Path::new(place)).filter(|socket| socket != own)?;
+        let client = MemberClient::clone(&SocketClient::new(socket.into()));
+        Some(Neighbour { client, invocation: self.invocation.at_socket(socket) })
     }
 
     /// Why the home member does not answer. None with an operator's folder.
@@ -181,14 +221,9 @@ impl Source {
     }
 }
 
-fn knows_the_group(status: &GroupStatus) -> bool {
-    status.primary.is_some() && !status.is_from_removed_member && !status.is_starting
-}
-
-async fn status_at(member: &MemberClient, limit: Duration) -> Result<GroupStatus> {
-    let status = typed::status();
+async fn ask_once<T>(member: &MemberClient, typed: TypedRequest<T>, limit: Duration) -> Result<T> {
     // A connection to a member that hangs takes longer than the request's limit.
-    in_time(limit, async { Ok(member.call(status.request, limit).await.and_then(status.read)?) }).await
+    in_time(limit, async { Ok(member.call(typed.request, limit).await.and_then(typed.read)?) }).await
 }
 
 async fn in_time<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -200,7 +235,10 @@ async fn in_time<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> R
 
 /// None if this user may not read the folder.
 fn machine_client(folder: &Path) -> Option<MemberClient> {
-    let members = Vec::from_iter(config::load(&folder.join(CONFIG)).ok()?.groups.first()?.addresses());
+    Some(remote(config::load(&folder.join(CONFIG)).ok()?.groups.first()?.addresses().collect()))
+}
+
+fn remote(members: Vec<MemberAddress>) -> MemberClient {
     let count = members.len();
-    Some(MemberClient::remote(Sockets::new(members, |problem| tracing::debug!("{problem}")), count))
+    MemberClient::remote(Sockets::new(members, |problem| tracing::debug!("{problem}")), count)
 }

@@ -4,7 +4,9 @@ use super::sentence::{Sentence, sentence};
 use super::snapshot::Snapshot;
 use crate::output;
 use keyraft::Verdict;
-use keyraft::operations::status::{CallerRow, MemberRow, OpenApproval, StatusReport};
+use keyraft::operations::status::{
+    Attention, AttentionKind, CallerRow, MemberRow, OpenApproval, StatusReport,
+};
 use keyraft_core::domain::{MemberId, Resource, ServingRole};
 use keyraft_core::limits;
 use keyraft_core::names::quoted;
@@ -43,7 +45,7 @@ pub(crate) fn view(snapshot: &Snapshot) -> Value {
         "notes": notes.collect::<Value>(),
         "steps": report.steps,
         "attention": report.attention,
-        "approvals": facts.approvals.iter().map(|request| approval(report, request)).collect::<Value>(),
+        "approvals": approvals(report),
         "approval_count": facts.approval_count,
         "revocations": facts.revocations,
         "tolerance": report.members_to_spare,
@@ -52,6 +54,8 @@ pub(crate) fn view(snapshot: &Snapshot) -> Value {
         "gaps": snapshot.gaps.as_ref().map_or_else(|why| json!({"error": why}), objects),
         "backup": facts.backup.as_ref().map(|backup| &backup.sentence),
         "partitions": snapshot.partitions.as_deref().map_or_else(|why| json!({"error": why}), partitions),
+        "list_coverage": report.installation.keyraft("coverage"),
+        "list_partitions": report.installation.keyraft("partition list"),
         "callers_unknown": facts.callers_unknown,
         "activity_error": snapshot.activity.as_ref().err(),
         "silent": silent.map(|(member, _)| member.to_string()).collect::<Value>(),
@@ -142,11 +146,15 @@ fn member(snapshot: &Snapshot, row: &MemberRow, shares: &BTreeMap<MemberId, f64>
     })
 }
 
-fn approval(report: &StatusReport, request: &OpenApproval) -> Value {
-    let mut view = json!(request);
-    view["expires_at"] = request.expires_at.0.into();
-    view["command"] = report.installation.keyraft(&format!("approval show {}", request.request)).into();
-    view
+/// Each open request with the step of its item, which has the same position.
+fn approvals(report: &StatusReport) -> Value {
+    let items = report.attention.iter().filter(|item| item.kind == AttentionKind::Approval);
+    let row = |(request, item): (&OpenApproval, &Attention)| {
+        let mut view = json!(request);
+        (view["expires_at"], view["step"]) = (request.expires_at.0.into(), json!(item.step));
+        view
+    };
+    report.facts.approvals.iter().zip(items).map(row).collect()
 }
 
 /// The result of a search, or the objects that a member lacks.

@@ -4,6 +4,8 @@ use super::browser::Browser;
 use super::support::{Dashboard, paste};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::group::program;
+use keyraft_tests::network::{Network, member_address};
+use keyraft_tests::root::root;
 use keyraft_tests::{Group, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -166,4 +168,43 @@ async fn page_says_that_its_operator_was_removed() {
         .await;
     assert!(!page.contains("in sync"), "{page}");
     assert!(!paste(&advice(&browser, "operator list").await, Path::new("/")).contains("watch"));
+}
+
+#[tokio::test]
+async fn page_leaves_a_member_that_answers_but_is_cut_off() {
+    if !root("cutting a member's network") {
+        return;
+    }
+    let mut group = Group::prepare(&[Embedded; 3]);
+    let network = Network::for_group(&mut group);
+    group.create_group().await;
+    group.json(0, &["operator", "add", "ops", "--out", &group.path("ops").display().to_string()]).await;
+    // The operator's client knows only the member that is cut off.
+    fs::write(group.path("ops/members.txt"), member_address(0)).expect("writes");
+    let remote = Dashboard::start_with(network.command(&program()), "--operator", &group.path("ops")).await;
+    let local = Dashboard::start("--socket", &group.path("a/sock")).await;
+    let browser = Browser::start().await;
+    browser.open(&local.link);
+    browser.wait_for("#health", &["All is well"]).await;
+
+    for peer in ["10.77.0.2", "10.77.0.3"] {
+        network.in_member(0, &format!("ip route add blackhole {peer}"));
+    }
+    let parts = ["Degraded", "keys can be used and changed", "m1 ('a'), which no primary confirms"];
+    browser.wait_for("#health", &parts).await;
+
+    // The browser is in another network than this dashboard.
+    let (page, token) = remote.link.split_once("#token=").expect("has a token");
+    let curl = |arguments: &[&str]| {
+        let mut curl = network.command(Path::new("curl"));
+        curl.current_dir(group.path("")).args(["--noproxy", "*", "-s", "-b", "cookies", "-c", "cookies"]);
+        curl.args(arguments).output().expect("runs").stdout
+    };
+    curl(&["--data", token, &format!("{page}session")]);
+    eventually(async || {
+        let state: serde_json::Value =
+            serde_json::from_slice(&curl(&[&format!("{page}state")])).expect("is JSON");
+        (state["can_change"] == true && state["answered_by"] != "m1").then_some(()).ok_or(state.to_string())
+    })
+    .await;
 }

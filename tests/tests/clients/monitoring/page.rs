@@ -23,7 +23,7 @@ async fn page_follows_the_group_through_failures() {
 
     shows_a_missing_key_as_text(&group, &browser).await;
     group.members[2].set_token_faults("* fail 0x32");
-    browser.wait_for("#health", &["Degraded", "the token of m3 ('c') failed", "keyraft check"]).await;
+    browser.wait_for("#health", &["Degraded", "the token of m3 ('c') failed", "c/keyraft.toml check"]).await;
     browser.wait_for("#members [data-key=m3]", &["out of sync", "failed"]).await;
     browser.wait_for("#events", &["KR1201 c m3", "m3 serves no keys"]).await;
     browser.check_layout("token-failed");

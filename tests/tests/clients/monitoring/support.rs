@@ -42,8 +42,12 @@ pub struct Dashboard {
 impl Dashboard {
     /// `option` and `path` say how it reaches the group: `--socket`, `--config` or `--operator`.
     pub async fn start(option: &str, path: &Path) -> Self {
+        Self::start_with(Command::new(program()), option, path).await
+    }
+
+    /// The same with a command that runs the program elsewhere.
+    pub async fn start_with(mut command: Command, option: &str, path: &Path) -> Self {
         let output = tempfile::NamedTempFile::new().expect("creates a file");
-        let mut command = Command::new(program());
         command.arg(option).arg(path).args(["--json", "dashboard"]);
         let process = Process::start(command.stdout(output.reopen().expect("opens")));
         let printed: Value = eventually(async || {

@@ -32,8 +32,8 @@ export function health(state) {
     state.detour && h("p.summary", h("strong", state.detour)),
     lines.length > 0 && h("ul.findings", lines),
     steps(state.steps),
-    // These two kinds have the next sections.
-    list("Needs attention", state.attention.filter(({ kind }) => kind !== "approval" && kind !== "revocation").map(item)),
+    // Requests have the next section.
+    list("Needs attention", state.attention.filter(({ kind }) => kind !== "approval").map(item)),
   ];
 }
 
@@ -41,7 +41,7 @@ function approvals({ approvals, approval_count: total, now }) {
   if (approvals.length === 0) return null;
   const row = (request) => [
     request.request,
-    [h("bdi", request.what), detail(h("code", request.command))],
+    [h("bdi", request.what), detail(request.step.text), actions(request.step)],
     h("bdi", request.requester),
     [
       badge("warning", request.approved ? "approved, not yet run" : `${request.approvals} of ${request.required}`),
@@ -144,16 +144,16 @@ export function found({ error, rows, more }) {
   return [objectTable(rows), more && remark(`These are the first ${rows.length}. Type more of the name to see others.`)];
 }
 
-function coverage({ gaps: { error, rows, more, summary } }) {
+function coverage({ gaps: { error, rows, more, summary }, list_coverage: command }) {
   if (error) return [h("p.empty", `Not known: ${error}`)];
   return [
     h("p.empty", `${summary}.`),
     rows.length > 0 && objectTable(rows),
-    more && remark(`These are the first ${rows.length}. `, h("code", "keyraft coverage"), " lists all."),
+    more && remark(`These are the first ${rows.length}. `, h("code", command), " lists all."),
   ];
 }
 
-function partitions({ partitions: { error, rows, total } }) {
+function partitions({ partitions: { error, rows, total }, list_partitions: command }) {
   if (error) return [h("p.empty", `Not known: ${error}`)];
   const usage = ([used, quota]) => {
     if (quota === null) return number(used);
@@ -171,7 +171,7 @@ function partitions({ partitions: { error, rows, total } }) {
   return [
     table(["Partition", "Objects", "Bytes", "Quota of calls", "Deleted and kept"], rows.map(row)),
     total > rows.length &&
-      remark(`These are the fullest ${rows.length} of ${number(total)}. `, h("code", "keyraft partition list"), " lists all."),
+      remark(`These are the fullest ${rows.length} of ${number(total)}. `, h("code", command), " lists all."),
   ];
 }
 
@@ -205,7 +205,7 @@ function applications({ callers, callers_unknown: unknown, now }) {
   const operators = callers.filter((caller) => !caller.is_application);
   const group = (key, title, rows) => rows.length > 0 && element("div.callers", { "data-key": key }, callerTable(title, rows, now));
   return [
-    group("connected", "Connected now", connected) || h("p.empty", "No application is connected."),
+    group("connected", "Connected now", connected) || h("p.empty", `No application is ${unknown.length > 0 ? "known to be " : ""}connected.`),
     group("earlier", "Earlier callers", earlier),
     group("operators", "Operators", operators),
     unknown.length > 0 && remark(`The callers of ${unknown.join(", ")} are not known.`),
