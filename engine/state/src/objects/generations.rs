@@ -57,6 +57,10 @@ impl State {
             .saturating_sub(in_both.count())
     }
 
+    pub(crate) fn has_contents_under(&self, generation: Generation) -> bool {
+        self.has_keys_under(generation) || self.count_rows(generation, false) > 0
+    }
+
     /// True if an existing or kept secret or private key is encrypted under a generation.
     pub(crate) fn has_keys_under(&self, generation: Generation) -> bool {
         self.count_rows(generation, true) > 0

@@ -94,7 +94,7 @@ impl State {
         self.authority().is_some_and(|authority| authority.generation == generation)
             || self.kmip_authorities.stored().any(|authority| authority.generation == generation)
             || self.pins.uses_generation(generation)
-            || self.content_count_of(generation) > 0
+            || self.has_contents_under(generation)
     }
 
     /// True for an old, live generation that neither a member nor the state needs.
