@@ -57,6 +57,9 @@ impl SimilarObjects<'_> {
     }
 }
 
+/// A partition, a subject, and the purpose of its certificates.
+type Subject = (PartitionId, String, Vec<u8>);
+
 #[derive(Default)]
 pub struct Catalog {
     rows: BTreeMap<ObjectId, Row>,
@@ -65,7 +68,7 @@ pub struct Catalog {
     words: WordIndex,
     rings: BTreeMap<(PartitionId, Name), BTreeSet<(u32, ObjectId)>>,
     /// The certificates of each subject in a partition.
-    subjects: BTreeMap<(PartitionId, String), BTreeSet<(UnixMillis, ObjectId)>>,
+    subjects: BTreeMap<Subject, BTreeSet<(UnixMillis, ObjectId)>>,
     /// The last one of each subject, which has replaced the others.
     expiries: BTreeSet<(UnixMillis, ObjectId)>,
 }
@@ -136,7 +139,7 @@ impl Catalog {
         // Certificates that have only alternative names do not replace each other.
         let name =
             if validity.subject.is_empty() { truncated(&entry.label) } else { validity.subject.clone() };
-        let subject = (partition, name);
+        let subject = (partition, name, validity.purpose.clone());
         let mut all = self.subjects.remove(&subject).unwrap_or_default();
         if let Some(last) = all.last() {
             self.expiries.remove(last);
@@ -196,16 +199,16 @@ impl Catalog {
         self.words.find(text, partition, count)
     }
 
-    /// The name and all versions of the key ring of which an object is a version.
-    pub fn ring_of(&self, id: ObjectId) -> Option<(Name, Vec<ObjectId>)> {
+    /// Of the key ring of which an object is a version: its name, its number of versions, and the newest `count` of them.
+    pub fn ring_of(&self, id: ObjectId, count: usize) -> Option<(Name, usize, Vec<ObjectId>)> {
         let row = self.rows.get(&id)?;
         let ring = (row.partition, row.entry.as_ref()?.ring_version()?.ring);
-        let versions = self.rings.get(&ring)?.iter().map(|(_, id)| *id).collect();
-        Some((ring.1, versions))
+        let versions = self.rings.get(&ring)?;
+        Some((ring.1, versions.len(), versions.iter().rev().take(count).map(|(_, id)| *id).collect()))
     }
 
     /// At most `count` certificates that end before a time, the earliest first. One counts as replaced, and is left out, if
-    /// its partition has a later one with the same subject.
+    /// its partition has a later one with the same subject, key algorithm and key usage.
     pub fn certificates(&self, before: UnixMillis, count: usize) -> Vec<StoredCertificate> {
         let certificate = |&(not_after, object): &(UnixMillis, ObjectId)| {
             let row = self.rows.get(&object)?;
@@ -249,7 +252,7 @@ pub(crate) mod tests {
             let version = RingVersion { ring: "shop-orders".parse().expect("is a name"), number, random: 7 };
             let names = [(A::LABEL, version.label().into()), (A::ID, version.id().into())];
             add(&mut catalog, id, partition, ObjectClass::SecretKey, names);
-            let versions = |id| (id, catalog.ring_of(id).expect("is a version").1.len());
+            let versions = |id| (id, catalog.ring_of(id, 1).expect("is a version").1);
             Vec::from_iter(
                 catalog.find("ORD", None, 9).into_iter().map(versions).map(|(id, all)| (id.0, all)),
             )
@@ -268,21 +271,29 @@ pub(crate) mod tests {
     #[test]
     fn certificates_are_listed_by_their_end_unless_they_are_replaced() {
         let mut catalog = Catalog::default();
-        for (id, year, name, partition) in
-            [(1, 2040, "a", 0), (2, 1960, "b", 0), (3, 2030, "a", 0), (4, 2035, "a", 1)]
-        {
+        for (id, year, name, partition) in [
+            (1, 2040, "a", 0),
+            (2, 1960, "b", 0),
+            (3, 2030, "a", 0),
+            (4, 2035, "a", 1),
+            (5, 2036, "a", 0),
+            (6, 2037, "a", 0),
+        ] {
             let mut params = rcgen::CertificateParams::default();
             params.distinguished_name.push(rcgen::DnType::CommonName, name);
+            params.key_usages.extend((id == 5).then_some(rcgen::KeyUsagePurpose::KeyAgreement));
+            let algorithm = if id == 6 { &rcgen::PKCS_ED25519 } else { &rcgen::PKCS_ECDSA_P256_SHA256 };
             params.not_after = rcgen::date_time_ymd(year, 1, 1);
-            let signed =
-                params.self_signed(&rcgen::KeyPair::generate().expect("a key")).expect("a certificate");
+            let signed = params
+                .self_signed(&rcgen::KeyPair::generate_for(algorithm).expect("a key"))
+                .expect("a certificate");
             let attributes = [(A::LABEL, year.to_string().into()), (A::VALUE, signed.der().to_vec())];
             add(&mut catalog, id, partition, ObjectClass::Certificate, attributes);
         }
         let labels = |catalog: &Catalog, before| {
             Vec::from_iter(catalog.certificates(UnixMillis(before), 9).into_iter().map(|row| row.label))
         };
-        assert_eq!(labels(&catalog, u64::MAX), ["1960", "2035", "2040"]);
+        assert_eq!(labels(&catalog, u64::MAX), ["1960", "2035", "2036", "2037", "2040"]);
         catalog.set(ObjectId(1), None, None);
         assert_eq!(labels(&catalog, 2_000_000_000_000), ["1960", "2030"]);
         let second = catalog.certificates(UnixMillis(u64::MAX), 2).remove(1);

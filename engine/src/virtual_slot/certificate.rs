@@ -58,6 +58,8 @@ impl Fields {
 pub struct Validity {
     /// The beginning of its subject, such as `CN=web, O=Example`.
     pub subject: String,
+    /// A hash of its key's algorithm and its key usage, by which the certificates differ that a subject uses side by side.
+    pub purpose: Vec<u8>,
     pub not_after: UnixMillis,
 }
 
@@ -68,7 +70,13 @@ impl Validity {
             (record.class == ObjectClass::Certificate).then(|| parse(record.bytes(A::VALUE)))??;
         let seconds = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
         let subject = crate::context::truncated(&certificate.subject().to_string());
-        Some(Self { subject, not_after: UnixMillis(seconds.saturating_mul(1000)) })
+        let usage = certificate
+            .extensions()
+            .iter()
+            .find(|it| it.oid == x509_parser::oid_registry::OID_X509_EXT_KEY_USAGE);
+        let algorithm = certificate.public_key().algorithm.algorithm.as_bytes();
+        let purpose = sha1(&[algorithm, usage.map_or(&[][..], |it| it.value)].concat()).to_vec();
+        Some(Self { subject, purpose, not_after: UnixMillis(seconds.saturating_mul(1000)) })
     }
 }
 

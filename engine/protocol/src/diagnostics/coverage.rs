@@ -119,7 +119,7 @@ pub struct FoundObject {
     /// Such as `EC P-256 private key`, `value` or `key ring with 3 versions`.
     pub kind: String,
     pub protection: Protection,
-    /// One cell per member. A member has a key ring if it has all versions.
+    /// One cell per member. A member has a key ring if it has all versions that were checked.
     pub members: Vec<CoverageCell>,
 }
 

@@ -3,7 +3,7 @@
 //! including the one that answers. So all views agree, at every member.
 
 use super::Diagnostics;
-use super::found_objects::{describe, describe_ring};
+use super::found_objects::{RING_VERSIONS_READ_MAX, describe, describe_ring};
 use crate::backup::own_objects_of;
 use crate::blocking::spawn_blocking;
 use crate::context::{calls, internal, quoted_label, rejection_failure};
@@ -116,9 +116,9 @@ impl Diagnostics {
                 let partition =
                     partition.transpose().map_err(|unknown| rejection_failure(&unknown.into()))?;
                 own_keys.retain(|key| partition.is_none() && is_found_by(&key.label, &text));
-                let row_or_ring = |id| match catalog.ring_of(id) {
-                    Some((name, all)) => {
-                        describe_ring(name.to_string(), all.into_iter().filter_map(row).collect())
+                let row_or_ring = |id| match catalog.ring_of(id, RING_VERSIONS_READ_MAX) {
+                    Some((name, count, newest)) => {
+                        describe_ring(name.to_string(), count, newest.into_iter().filter_map(row))
                     }
                     None => row(id),
                 };

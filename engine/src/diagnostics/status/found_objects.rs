@@ -34,12 +34,22 @@ pub(super) fn describe(
     FoundObject { object, class, name, partition, kind, protection, members }
 }
 
-/// One row for the versions of a key ring, the newest last. A ring is as weak as its weakest version, because the data
-/// that an old one has encrypted still needs it.
-pub(super) fn describe_ring(name: String, mut versions: Vec<FoundObject>) -> Option<FoundObject> {
-    let kind =
-        format!("key ring with {} version{}", versions.len(), if versions.len() == 1 { "" } else { "s" });
-    let mut ring = FoundObject { name, kind, ..versions.pop()? };
+/// The versions that the row of a key ring is made of. A search would otherwise slow down with each rotation.
+pub(super) const RING_VERSIONS_READ_MAX: usize = 32;
+
+/// One row for a key ring with `count` versions, from the newest ones, the newest first. A ring is as weak as its weakest
+/// version, because the data that an old one has encrypted still needs it.
+pub(super) fn describe_ring(
+    name: String,
+    count: usize,
+    mut versions: impl Iterator<Item = FoundObject>,
+) -> Option<FoundObject> {
+    let kind = match count {
+        1 => "key ring with 1 version".into(),
+        ..=RING_VERSIONS_READ_MAX => format!("key ring with {count} versions"),
+        _ => format!("key ring with {count} versions (newest {RING_VERSIONS_READ_MAX} checked)"),
+    };
+    let mut ring = FoundObject { name, kind, ..versions.next()? };
     for FoundObject { protection: older, members, .. } in versions {
         let all = &mut ring.protection;
         all.is_protected &= older.is_protected;
@@ -100,9 +110,8 @@ mod tests {
             let row = CoverageRow { object: ObjectId(id), class, label: String::new(), members };
             FoundObject { protection, ..row.into() }
         };
-        let versions =
-            vec![version(1, CoverageState::Pending, false), version(2, CoverageState::Present, true)];
-        let ring = describe_ring("orders".into(), versions).expect("has versions");
+        let versions = [version(1, CoverageState::Pending, false), version(2, CoverageState::Present, true)];
+        let ring = describe_ring("orders".into(), 2, versions.into_iter().rev()).expect("has versions");
         assert_eq!((ring.object, ring.kind.as_str()), (ObjectId(2), "key ring with 2 versions"));
         assert_eq!(ring.protection.words(), ["locked, but was unlocked", "extractable"]);
         assert_eq!(ring.members[0].state, CoverageState::Pending);
