@@ -62,6 +62,8 @@ impl Visit for Fields {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::status::dashboard::sentence::sentence;
+    use keyraft_core::domain::MemberId;
     use keyraft_engine::telemetry::{EVENT_MAX_BYTES, recent_events};
     use tracing_subscriber::layer::SubscriberExt;
 
@@ -79,6 +81,7 @@ mod tests {
         assert_eq!((first.code.as_str(), first.level), ("KR1003", EventLevel::Warning));
         assert_eq!((first.message.as_str(), first.fields.as_str()), ("no primary", "term=4 member=m2"));
         assert!(long.message == "€".repeat(300) && long.fields == format!("why={}", long.message));
+        assert_eq!(sentence(MemberId(1), long).text, format!("{0}. Reason: {0}.", long.message));
         assert!(endless.message.ends_with('…') && endless.fields.ends_with('…'));
         assert!(endless.message.len() + endless.fields.len() <= EVENT_MAX_BYTES);
     }

@@ -179,7 +179,9 @@ async fn page_leaves_a_member_that_answers_but_is_cut_off() {
     group.create_group().await;
     group.json(0, &["operator", "add", "ops", "--out", &group.path("ops").display().to_string()]).await;
     // The operator's client knows only the member that is cut off.
-    fs::write(group.path("ops/members.txt"), member_address(0)).expect("writes");
+    let members = fs::read_to_string(group.path("ops/members.txt")).expect("reads");
+    let first = members.lines().find(|line| line.starts_with(&member_address(0))).expect("lists a");
+    fs::write(group.path("ops/members.txt"), first).expect("writes");
     let remote = Dashboard::start_with(network.command(&program()), "--operator", &group.path("ops")).await;
     let local = Dashboard::start("--socket", &group.path("a/sock")).await;
     let browser = Browser::start().await;

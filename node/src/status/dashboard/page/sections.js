@@ -192,7 +192,7 @@ function callerTable(title, callers, now) {
     `${caller.kind} ${caller.name}`,
     [h("bdi", caller.name), detail(caller.kind)],
     connection(caller),
-    [number(caller.operations), caller.last_seen !== null && detail("last ", age(caller.last_seen, now))],
+    [number(caller.operations), caller.last_seen !== null && detail("seen ", age(caller.last_seen, now))],
     number(caller.errors),
     caller.last_errors.length ? caller.last_errors.map(error) : none(),
   ];

@@ -164,10 +164,6 @@ fn a_part_that_failed_is_not_shown_as_empty() {
     let snapshot = Snapshot { gaps: Err("a".into()), activity: Err("b".into()), ..without_details };
     let view = view(&snapshot);
     assert_eq!((&view["gaps"], &view["activity_error"]), (&json!({"error": "a"}), &json!("b")));
-    assert!(
-        view["notes"]
-            .to_string()
-            .contains("the virtual addresses, and what depends on one member, are not known: c")
-    );
+    assert!(view["notes"].to_string().contains("and what needs attention are not known: c"));
     assert_eq!(view["verdict"], "degraded");
 }
