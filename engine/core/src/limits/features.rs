@@ -41,6 +41,8 @@ pub const AUDIT_FINDINGS_MAX: usize = 100;
 pub const AUDIT_SHARE_RESERVE: usize = 256;
 /// The shares that a log tells apart, including those of deleted partitions.
 pub const AUDIT_SHARES_MAX: usize = 2 * super::PARTITIONS_MAX;
+/// A line of an export, bytes. The longest record has the heads of all shares.
+pub const AUDIT_LINE_MAX_BYTES: usize = 4 << 20;
 /// The part of a file that one request fetches, bytes.
 pub const AUDIT_PAGE_BYTES: u64 = 512 << 10;
 /// How long a member waits for another one's list of files, or for a page.

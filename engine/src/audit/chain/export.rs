@@ -5,6 +5,7 @@ use super::files::AuditFile;
 use super::reader::LogFiles;
 use super::record::Record;
 use keyraft_core::domain::MemberId;
+use keyraft_core::limits;
 use keyraft_core::text::EncodingError;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,8 +13,6 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-/// A line of an export, bytes. The longest record has the heads of all shares.
-const AUDIT_LINE_MAX_BYTES: usize = 4 << 20;
 /// The lines of a log that are read at once, bytes.
 const AUDIT_PART_BYTES: u64 = 4 << 20;
 /// The logs in one export. Each needs an open file.
@@ -140,7 +139,7 @@ impl<R: Read> Lines<R> {
     /// The next line that is not empty, with the bytes that its member has hashed.
     fn next_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         loop {
-            let line = self.read_line()?;
+            let line = self.decode_line()?;
             if line.is_empty() {
                 return Ok(None);
             }
@@ -153,14 +152,14 @@ impl<R: Read> Lines<R> {
         }
     }
 
-    fn read_line(&mut self) -> io::Result<Vec<u8>> {
+    fn decode_line(&mut self) -> io::Result<Vec<u8>> {
         let Some(order) = self.utf16 else {
             let mut line = Vec::new();
-            self.text.by_ref().take(AUDIT_LINE_MAX_BYTES as u64).read_until(b'\n', &mut line)?;
+            self.text.by_ref().take(limits::AUDIT_LINE_MAX_BYTES as u64).read_until(b'\n', &mut line)?;
             return Ok(line);
         };
         let (mut units, mut unit) = (Vec::new(), [0; 2]);
-        while units.last() != Some(&u16::from(b'\n')) && units.len() < AUDIT_LINE_MAX_BYTES {
+        while units.last() != Some(&u16::from(b'\n')) && units.len() < limits::AUDIT_LINE_MAX_BYTES {
             match self.text.read_exact(&mut unit) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break,
                 result => result.map(|()| units.push(order(unit)))?,
