@@ -287,6 +287,15 @@ groups:
           summary: "Certificates in {{ $labels.job }} that have less than 30 days left: {{ $value }}"
           description: "'keyraft status' names them. Import their successors, or delete them."
 
+      - alert: KeyraftStoredCertificateExpired
+        expr: max by (job) (keyraft_stored_certificates_expired > 0 and keyraft_is_primary == 1)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Certificates in {{ $labels.job }} that have expired: {{ $value }}"
+          description: "'keyraft status' names them. Import their successors, or delete them."
+
       - alert: KeyraftRecoveryKeyOnMember
         expr: max by (job) (keyraft_recovery_key_machines > 0 and keyraft_is_primary == 1)
         for: 2h

@@ -231,6 +231,9 @@ pub(crate) struct OperationLog {
     callers: Mutex<CallerTable>,
     #[new(default)]
     connections: Mutex<Connections>,
+    /// How many of them each caller has. Reports read this, because calls to the virtual slot take the lock above.
+    #[new(default)]
+    connection_counts: Mutex<BTreeMap<(Principal, CallerKind), u32>>,
     /// Requests under which members were lost that were logged recently.
     #[new(default)]
     loss_warnings: LogThrottle<WarningKey>,
@@ -488,22 +491,28 @@ impl OperationLog {
     pub fn record_connection(&self, connection: ConnectionId, caller: &Caller, is_command: bool) {
         if !matches!(caller, Caller::Member(_) | Caller::Recovering(_) | Caller::Unproven) {
             let client = with_kind(caller.principal(), is_command);
+            *self.connection_counts.lock().entry(client.clone()).or_default() += 1;
             self.connections.lock().open.insert(connection, (client, None));
         }
     }
 
     pub fn forget_connection(&self, connection: ConnectionId) {
         let mut connections = self.connections.lock();
-        connections.open.remove(&connection);
         connections.idle.remove(&connection);
+        let Some((client, _)) = connections.open.remove(&connection) else { return };
+        drop(connections);
+        let mut counts = self.connection_counts.lock();
+        if let Some(others @ 1..) = counts.remove(&client).map(|count| count - 1) {
+            counts.insert(client, others);
+        }
     }
 
-    /// Who is connected to this member, and who has called it lately.
-    pub fn caller_reports(&self) -> Vec<CallerReport> {
-        let active = self.clients.lock().rows().into_iter();
+    /// Who is connected to this member. `with_activity` adds who has called it lately, which takes a lock of every call.
+    pub fn caller_reports(&self, with_activity: bool) -> Vec<CallerReport> {
+        let active = with_activity.then(|| self.clients.lock().rows()).into_iter().flatten();
         let mut all = BTreeMap::from_iter(active.map(|(client, activity)| (client, (0, Some(activity)))));
-        for (client, _) in self.connections.lock().open.values() {
-            all.entry(client.clone()).or_insert((0, None)).0 += 1;
+        for (client, count) in self.connection_counts.lock().iter() {
+            all.entry(client.clone()).or_insert((0, None)).0 = *count;
         }
         self.cx.state.read(|state| {
             let operators =

@@ -138,7 +138,7 @@ impl Dispatcher {
             }
             MemberRequest::Roster => MemberAnswer::Roster(self.cx.roster()),
             MemberRequest::HealthReport => {
-                MemberAnswer::HealthReport(Box::new(self.diagnostics.health_report()))
+                MemberAnswer::HealthReport(Box::new(self.diagnostics.full_health_report()))
             }
             MemberRequest::Operations { client, last } => {
                 MemberAnswer::Operations(self.operation_log.operations(client.as_deref(), last))

@@ -97,7 +97,12 @@ fn gauges(own: &OwnStatus) -> Vec<(&'static str, &'static str, u64)> {
         (
             "stored_certificates_expiring",
             "Stored certificates with less than 30 days left and no successor",
-            open_items.certificate_count,
+            open_items.certificate_count.saturating_sub(open_items.expired_count),
+        ),
+        (
+            "stored_certificates_expired",
+            "Stored certificates that have expired, and have no successor",
+            open_items.expired_count,
         ),
         ("recovery_key_machines", "Members whose machine has a private recovery key", key_holders),
         (

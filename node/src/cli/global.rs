@@ -120,11 +120,7 @@ impl Global {
         }
     }
 
-    /// The command that starts the member of the configuration. None if the caller has named a socket or a folder.
-    pub fn start_command(&self) -> Option<String> {
-        self.invocation().start(&self.own_deployment()?)
-    }
-
+    /// None if the caller has named a socket or a folder, and not a configuration.
     fn own_deployment(&self) -> Option<keyraft_protocol::Deployment> {
         let config =
             (self.socket.is_none() && self.operator.is_none()).then(|| Config::load(&self.config))?;

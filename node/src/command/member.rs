@@ -98,7 +98,11 @@ impl Action for Member {
         match self {
             Self::List => {
                 let (group, mut reports) = (client.status().await?, None);
-                if group.members.iter().any(|member| !member.in_sync && member.reason.is_none()) {
+                if group
+                    .members
+                    .iter()
+                    .any(|member| member.awaits_operator || !member.in_sync && member.reason.is_none())
+                {
                     reports = client.request_if_allowed(&group, typed::health_reports()).await?;
                 }
                 Ok(output::members(&output::with_reported_reasons(group, &reports.unwrap_or_default())))

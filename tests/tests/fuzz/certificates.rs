@@ -31,6 +31,7 @@ pub fn answers() -> [Answer; 3] {
         approval_count: 2,
         certificates: vec![stored],
         certificate_count: 1,
+        expired_count: 1,
         approvals: Vec::new(),
     };
     [Answer::OpenItems(open), Answer::Certificates(report), Answer::KmipAuthorities(vec![vec![7; 40]])]

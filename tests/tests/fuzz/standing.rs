@@ -94,3 +94,20 @@ pub fn commands() -> [Command; 8] {
         Command::LeaveInSync { member: MEMBER, reason: LeaveReason::HistoryDiffers },
     ]
 }
+
+pub fn health_report_with_callers() -> keyraft_protocol::MemberHealthReport {
+    use crate::wire::{activity, health_report};
+    use keyraft_protocol::{CallerKind, CallerReport, Deployment, Launcher, MemberHealthReport, Principal};
+    let launcher = Launcher::Kubernetes { pod: "keyraft-0".into(), namespace: Some("keys".into()) };
+    let deployment =
+        Deployment { launcher, config: "/c".into(), socket: "/s".into(), has_backup_timer: true };
+    let (client, kind, activity) = (Principal::of_user(33), CallerKind::SocketUser, activity().clients.pop());
+    let callers = Some(vec![CallerReport { client, kind, is_removed: false, connections: 2, activity }]);
+    MemberHealthReport {
+        is_starting: true,
+        is_refused: true,
+        deployment: Some(deployment),
+        callers,
+        ..health_report()
+    }
+}

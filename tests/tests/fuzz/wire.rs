@@ -403,7 +403,7 @@ fn address() -> VirtualAddress {
     }
 }
 
-fn health_report() -> MemberHealthReport {
+pub fn health_report() -> MemberHealthReport {
     MemberHealthReport {
         refuses: Some("not in sync".into()),
         serves: false,
@@ -425,22 +425,6 @@ fn health_report() -> MemberHealthReport {
         deployment: None,
         callers: None,
         join_secret: None,
-    }
-}
-
-fn health_report_with_callers() -> MemberHealthReport {
-    use keyraft_protocol::{CallerKind, CallerReport, Deployment, Launcher, Principal};
-    let launcher = Launcher::Kubernetes { pod: "keyraft-0".into(), namespace: Some("keys".into()) };
-    let deployment =
-        Deployment { launcher, config: "/c".into(), socket: "/s".into(), has_backup_timer: true };
-    let (client, kind, activity) = (Principal::of_user(33), CallerKind::SocketUser, activity().clients.pop());
-    let callers = Some(vec![CallerReport { client, kind, is_removed: false, connections: 2, activity }]);
-    MemberHealthReport {
-        is_starting: true,
-        is_refused: true,
-        deployment: Some(deployment),
-        callers,
-        ..health_report()
     }
 }
 
@@ -527,7 +511,7 @@ pub fn responses() -> Vec<Response> {
         Response::Member(MemberAnswer::Rotation(RotationAnswer::Resealed(sealed()))),
         Response::Member(MemberAnswer::Failures(vec![(OBJECT, "full".into(), 3)])),
         Response::Member(MemberAnswer::HealthReport(Box::new(health_report()))),
-        Response::Member(MemberAnswer::HealthReport(Box::new(health_report_with_callers()))),
+        Response::Member(MemberAnswer::HealthReport(Box::new(crate::standing::health_report_with_callers()))),
         Response::Member(MemberAnswer::Operations(vec![operation(); 2])),
         Response::Join(JoinAnswer::Challenge { challenge: vec![1; 500], is_locked: false }),
         Response::Failed(ApiError::new(FailureKind::Refused, "a reason")),
@@ -543,7 +527,7 @@ pub fn responses() -> Vec<Response> {
     responses
 }
 
-fn activity() -> MemberActivity {
+pub fn activity() -> MemberActivity {
     let (at, last_errors) = (UnixMillis(7), vec![operation()]);
     let (code, message, fields) = ("KR1003".into(), "no primary".into(), "term=4".into());
     MemberActivity {

@@ -29,7 +29,8 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
         fn status_at_read_index -> GroupStatus { Answer::Status(status) => *status };
 
     /// What waits for a person, as far as the member's own state shows it.
-    OpenItems = 61 => diagnostic(keyraft_core::domain::Feature::OpenItems),
+    OpenItems = 61 =>
+        RequestInfo { works_during_upgrade: true, ..diagnostic(keyraft_core::domain::Feature::OpenItems) },
         fn open_items -> crate::OpenItems { Answer::OpenItems(items) => items };
 
     /// Asks whether a primary confirms the member now.

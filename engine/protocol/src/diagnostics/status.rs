@@ -79,10 +79,13 @@ pub struct OpenItems {
     pub approvals: Vec<ApprovalRow>,
     /// The number of all of them.
     pub approval_count: u64,
-    /// The stored certificates that expire soon or have expired, and that no later one has replaced. The earliest first.
+    /// The stored certificates that expire soon or have expired, and that no later one has replaced. First those that
+    /// end next, and then those that have ended last.
     pub certificates: Vec<ExpiringObject>,
     /// The number of all of them.
     pub certificate_count: u64,
+    /// How many of all have expired.
+    pub expired_count: u64,
 }
 
 /// A certificate that is stored as an object.

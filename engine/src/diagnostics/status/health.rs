@@ -69,8 +69,13 @@ impl Diagnostics {
             is_starting: self.serving.awaits_confirmation(),
             is_refused: self.serving.check_not_evicted().is_err(),
             deployment: self.deployment.clone().map(with_backup_timer),
-            callers: Some(self.operation_log.caller_reports()),
+            callers: Some(self.operation_log.caller_reports(false)),
         }
+    }
+
+    /// The same with the operations and errors of its callers.
+    pub fn full_health_report(&self) -> MemberHealthReport {
+        MemberHealthReport { callers: Some(self.operation_log.caller_reports(true)), ..self.health_report() }
     }
 
     fn allows_partial_keys(&self) -> bool {
@@ -120,7 +125,7 @@ impl Diagnostics {
     /// The status of all members, as reported by themselves.
     pub async fn health_reports(&self) -> Answer {
         self.update_known_members();
-        let reports = self.cx.ask_all(calls::health_report, || self.health_report()).await;
+        let reports = self.cx.ask_all(calls::health_report, || self.full_health_report()).await;
         let known_members = self.known_members.lock();
         let row = |(member, report)| {
             let since = known_members.get(&member).map_or(self.operation_log.started(), |known| known.since);

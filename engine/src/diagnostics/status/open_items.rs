@@ -3,7 +3,7 @@
 use crate::context::truncated;
 use crate::diagnostics::Diagnostics;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{ApprovalId, ApprovalStatus};
+use keyraft_core::domain::{ApprovalId, ApprovalStatus, IsolatedService};
 use keyraft_core::limits;
 use keyraft_protocol::{ApprovalRow, ExpiringObject, OpenItems};
 
@@ -17,14 +17,21 @@ const CERTIFICATES_COUNTED_MAX: usize = 1000;
 impl Diagnostics {
     pub fn open_items(&self) -> OpenItems {
         let (state, now) = (self.cx.state.read(Clone::clone), self.cx.clock.unix());
+        // An isolated member of a group with fencing says nothing about keys, and may have missed its caller's removal.
+        let is_fenced =
+            state.options().isolated_service == IsolatedService::Fence && !self.cx.has_primary_contact();
+        let listed = if is_fenced { 0 } else { LISTED_MAX };
         let first = state.approval_after(ApprovalId(0), now);
         let mut open = std::iter::successors(first, |last| state.approval_after(last.request.id, now));
-        let approvals = Vec::from_iter(open.by_ref().take(LISTED_MAX).map(|it| self.with_labels(it)));
+        let approvals = Vec::from_iter(open.by_ref().take(listed).map(|it| self.with_labels(it)));
 
         let soon = UnixMillis(now.0.saturating_add(limits::EXPIRY_WARNING.as_secs() * 1000));
-        let ending = self.index.certificates(soon, CERTIFICATES_COUNTED_MAX);
+        let mut ending = self.index.certificates(soon, CERTIFICATES_COUNTED_MAX);
+        // An archive of old ones must not hide the one whose end can still be prevented.
+        ending.sort_by_key(|found| (found.not_after < now, found.not_after.0.abs_diff(now.0)));
+        let expired_count = ending.iter().filter(|found| found.not_after < now).count() as u64;
         let certificate_count = ending.len() as u64;
-        let certificates = ending.into_iter().take(LISTED_MAX).filter_map(|found| {
+        let certificates = ending.into_iter().take(listed).filter_map(|found| {
             Some(ExpiringObject {
                 object: found.object,
                 partition: state.partitions().get(found.partition)?.name.clone(),
@@ -38,6 +45,7 @@ impl Diagnostics {
             approvals,
             certificates: certificates.collect(),
             certificate_count,
+            expired_count,
         }
     }
 

@@ -31,6 +31,7 @@ const CASES: [(Change, Verdict); 10] = [
                 caller("client:web", CallerKind::Application, 2),
                 caller("client:old", CallerKind::Application, 0),
                 caller("uid:0", CallerKind::CommandLine, 5),
+                caller("uid:0", CallerKind::SocketUser, 1),
             ]);
         },
         Verdict::Ok,
@@ -175,7 +176,9 @@ fn metrics_agree_with_the_report() {
             ("starting", json["starting"].clone()),
             (
                 "connected_applications",
-                count(&json["callers"], |it| it["connected"] == true && it["kind"] == "application"),
+                count(&json["callers"], |it| {
+                    it["connected"] == true && (it["kind"] == "application" || it["kind"] == "socket_user")
+                }),
             ),
             ("token_calls_total", json!(7)),
         ] {

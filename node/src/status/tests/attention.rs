@@ -65,7 +65,12 @@ fn certificates(details: &mut Details) -> &mut CertificateReport {
 const CASES: &[(Change, [&str; 4])] = &[
     (
         |_, _, details| back_up(details, true, None, 4),
-        ["backup", "4 keys are in no backup", "backup create keyraft-2024-02-29.backup", "backup_newer_keys"],
+        [
+            "backup",
+            "4 keys are in no backup",
+            "backup create keyraft-$(date +%Y%m%dT%H%M%S).backup",
+            "backup_newer_keys",
+        ],
     ),
     (
         |group, _, details| {
@@ -75,7 +80,7 @@ const CASES: &[(Change, [&str; 4])] = &[
         [
             "backup",
             "data objects are in no backup, and the last",
-            "backup create keyraft-2024-02-29.backup",
+            "backup create keyraft-$(date +%Y%m%dT%H%M%S).backup",
             "backup_newer_values",
         ],
     ),
@@ -88,7 +93,7 @@ const CASES: &[(Change, [&str; 4])] = &[
         [
             "backup",
             "lacks the certificate of the client db",
-            "backup create keyraft-2024-02-29.backup",
+            "backup create keyraft-$(date +%Y%m%dT%H%M%S).backup",
             "backup_newer_clients",
         ],
     ),
@@ -97,7 +102,7 @@ const CASES: &[(Change, [&str; 4])] = &[
         [
             "future_backup",
             "dated in the future (2025-04",
-            "backup create keyraft-2024-02-29.backup",
+            "backup create keyraft-$(date +%Y%m%dT%H%M%S).backup",
             "backup_dated_in_future",
         ],
     ),
@@ -129,11 +134,11 @@ const CASES: &[(Change, [&str; 4])] = &[
     ),
     (
         |group, _, _| group.suspended_clients.push(Principal::of_application(&name("web"))),
-        ["suspended_clients", "these clients: web", "client resume --all", "suspended_clients"],
+        ["suspended_clients", "these clients: web", "client list", "suspended_clients"],
     ),
     (
         |group, _, _| group.suspended_operators.push(name("joe")),
-        ["suspended_operator", "'joe' is suspended", "operator remove joe", "suspended_operators"],
+        ["suspended_operator", "'joe' is suspended", "operator list", "suspended_operators"],
     ),
     (
         |group, _, _| {
@@ -143,12 +148,7 @@ const CASES: &[(Change, [&str; 4])] = &[
     ),
     (
         |group, _, _| group.absent_machines = absent(true, Vec::new(), vec![Role::User]),
-        [
-            "known_secrets",
-            "knows the user PIN",
-            "member remove m9 --machine wiped",
-            "removed_machines_with_secrets",
-        ],
+        ["known_secrets", "knows the user PIN", "member list", "removed_machines_with_secrets"],
     ),
     (
         |group, _, _| group.members[1].has_private_recovery_key = true,
@@ -173,11 +173,21 @@ const CASES: &[(Change, [&str; 4])] = &[
                 ("ro\x1bot".into(), "CN=Root".into(), UnixMillis(NOW.0 - 80 * DAY_MS));
             let root = ExpiringObject { object: ObjectId(7), partition: name("ca"), label, subject, expires };
             (details.open_items.certificates, details.open_items.certificate_count) = (vec![root], 1);
+            details.open_items.expired_count = 1;
+        },
+        ["stored_certificate", "expired on", "key show id:7 --partition ca", "stored_certificates_expired"],
+    ),
+    (
+        |_, _, details| {
+            let (label, subject, expires) =
+                ("ro\x1bot".into(), "CN=Root".into(), UnixMillis(NOW.0 + 9 * DAY_MS));
+            let root = ExpiringObject { object: ObjectId(7), partition: name("ca"), label, subject, expires };
+            (details.open_items.certificates, details.open_items.certificate_count) = (vec![root], 1);
         },
         [
             "stored_certificate",
-            "'ro\\u001bot' (CN=Root, object 7 of the partition 'ca') expired on",
-            "key show 7 --partition ca",
+            "'ro\\u001bot' (CN=Root, object 7 of the partition 'ca') expires in 9 days",
+            "key show id:7 --partition ca",
             "stored_certificates_expiring",
         ],
     ),
@@ -266,7 +276,7 @@ fn items_are_sorted_by_urgency_and_open_things_have_fields() {
     .json;
     let kinds = Vec::from_iter(json["attention"].as_array().into_iter().flatten().map(|item| &item["kind"]));
     assert_eq!(json!(kinds), json!(["revocation", "approval", "approval", "backup"]));
-    assert_eq!(json["attention"][2]["text"], "30 more requests are open");
+    assert_eq!(json["attention"][2]["text"], "open requests that are not named here: 30");
     let request = json!({
         "request": 3, "what": "delete object 5 of the partition 'ca' ('root')", "requester": "operator:ann",
         "approved_by": ["ann"], "approvals": 1, "required": 2, "approved": false, "expires": "2024-03-01T00:00:00.000Z",
@@ -287,4 +297,10 @@ fn scrub_and_rotation_from_the_future_are_not_called_recent() {
     assert!(text.contains("last scrub: m1 dated in the future"), "{text}");
     assert!(text.contains("the last rotation of the SMK is dated in the future"), "{text}");
     assert!(metrics_of(change).contains("\nkeyraft_scrub_timestamp_seconds 0\n"));
+}
+
+#[test]
+fn member_that_cannot_list_open_items_is_named() {
+    let notes = assessed(|_, _, details| details.lacks_open_items = true).notes;
+    assert!(notes[0].starts_with("the release of m1 lists neither open requests"), "{notes:?}");
 }

@@ -20,6 +20,8 @@ fn commands(launcher: Launcher, config: &str, caller: Invocation, is_one_machine
         vec![health(1, Some(own)), health(2, Some(report(TokenHealth::Healthy, &[]))), health(3, None)];
     let answers = Answers { group, reports: Some(reports), refusal: None, details: Details::default() };
     let StatusReport { steps, installation, .. } = StatusReport::for_caller(&answers, NOW, caller);
+    let with_files = installation.keyraft_with_files("client renew db --out db");
+    assert!(!with_files.contains(" exec "), "a container has no place for files: {with_files}");
     let check = installation.on_machine(MemberId(3), "check");
     [steps[0].command.clone(), check, installation.keyraft("member list"), installation.backup()]
 }
@@ -47,7 +49,7 @@ fn unit_is_started_and_backed_up_by_systemd() {
             "systemctl start keyraft",
             "keyraft check",
             "/opt/keyraft --operator '/home/ann/my folder' --via a:1 member list",
-            "/opt/keyraft --operator '/home/ann/my folder' --via a:1 backup create keyraft-2024-02-29.backup"
+            "/opt/keyraft --operator '/home/ann/my folder' --via a:1 backup create keyraft-$(date +%Y%m%dT%H%M%S).backup"
         ]
     );
 }
@@ -81,7 +83,7 @@ fn commands_for_containers_run_inside_them() {
             "kubectl --namespace keys describe pod n3",
             "kubectl --namespace keys exec n3 -- keyraft --config /c.toml check",
             "kubectl --namespace keys exec n1 -- keyraft --config /c.toml member list",
-            "kubectl --namespace keys exec n1 -- keyraft --config /c.toml backup create - > keyraft-2024-02-29.backup"
+            "kubectl --namespace keys exec n1 -- keyraft --config /c.toml backup create - > keyraft-$(date +%Y%m%dT%H%M%S).backup"
         ]
     );
     let container = Launcher::Container { runtime: "podman".into(), id: "3f2a".into() };

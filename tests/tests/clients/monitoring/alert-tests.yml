@@ -569,6 +569,10 @@ tests:
         values: 0x9 1x139 0x9
       - series: 'keyraft_stored_certificates_expiring{job="keyraft",instance="b"}'
         values: 2x159
+      - series: 'keyraft_stored_certificates_expired{job="keyraft",instance="a"}'
+        values: 0x9 1x139 0x9
+      - series: 'keyraft_stored_certificates_expired{job="keyraft",instance="b"}'
+        values: 2x159
       - series: 'keyraft_recovery_key_machines{job="keyraft",instance="a"}'
         values: 0x9 1x139 0x9
       - series: 'keyraft_recovery_key_machines{job="keyraft",instance="b"}'
@@ -636,6 +640,15 @@ tests:
               summary: "Certificates in keyraft that have less than 30 days left: 1"
               description: "'keyraft status' names them. Import their successors, or delete them."
       - { eval_time: 155m, alertname: KeyraftStoredCertificateExpires, exp_alerts: [] }
+      - { eval_time: 14m, alertname: KeyraftStoredCertificateExpired, exp_alerts: [] }
+      - eval_time: 16m
+        alertname: KeyraftStoredCertificateExpired
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "Certificates in keyraft that have expired: 1"
+              description: "'keyraft status' names them. Import their successors, or delete them."
+      - { eval_time: 155m, alertname: KeyraftStoredCertificateExpired, exp_alerts: [] }
       - { eval_time: 129m, alertname: KeyraftRecoveryKeyOnMember, exp_alerts: [] }
       - eval_time: 131m
         alertname: KeyraftRecoveryKeyOnMember

@@ -29,7 +29,11 @@ async fn stored_object_that_is_no_certificate_is_named_and_no_new_one_is_accepte
     let mut group = Group::prepare(&[Embedded]);
     write_private(&group.path("recovery.pem"), RECOVERY_KEY);
     group.json(0, &restore(BACKUP, "recovery.pem")).await;
+    // The end of the good certificate may need attention.
+    let findings =
+        |text: String| String::from_iter(text.lines().filter(|line| !line.starts_with("warning: ")));
     let names_it = |text: String| {
+        let text = findings(text);
         assert!(text.contains("('pfx') is stored as a certificate") && !text.contains("'good'"), "{text}");
     };
     names_it(group.run(0, &["check"]).await.text());
@@ -51,7 +55,7 @@ async fn stored_object_that_is_no_certificate_is_named_and_no_new_one_is_accepte
     }
     client.create(&NewObject::Certificate(good), &none).await.expect("is a certificate");
     group.json(0, &["key", "delete", "pfx"]).await;
-    assert!(!group.run(0, &["check"]).await.text().contains("certificate"));
+    assert!(!findings(group.run(0, &["check"]).await.text()).contains("certificate"));
 }
 
 /// The CKR_ constant of the creation of a session object.

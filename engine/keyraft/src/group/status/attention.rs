@@ -154,8 +154,11 @@ impl Items<'_> {
         if !secrets.is_empty() {
             let (name, known) = (&machine.name, secrets.join(" and "));
             let text = format!("the machine of the removed member {member} ('{name}') knows {known}");
-            let advice = "Replace what it knows. Or wipe the machine, and then tell the group.";
-            self.add(Kind::KnownSecrets, &text, advice, &format!("member remove {member} --machine wiped"));
+            let advice = format!(
+                "Replace what it knows. Or wipe the machine, and only then run 'keyraft member remove {member} \
+                 --machine wiped'."
+            );
+            self.add(Kind::KnownSecrets, &text, &advice, "member list");
         }
     }
 
@@ -184,14 +187,16 @@ impl Items<'_> {
                 clients.iter().take(SUSPENDED_NAMED_MAX).map(|who| who.application_name().unwrap_or(&who.0));
             let more = if clients.len() > SUSPENDED_NAMED_MAX { " and more" } else { "" };
             let text = format!("the restore has suspended these clients: {}{more}", listed(names));
-            let advice = "Repeat the removals, revocations and changes of PINs that came after the backup. Then resume \
-                          the clients, by name or all.";
-            self.add(Kind::SuspendedClients, &text, advice, "client resume --all");
+            let advice = "Go through the clients, and repeat the removals, revocations and changes of PINs that came after \
+                          the backup. Only then run 'keyraft client resume NAME', or 'keyraft client resume --all'.";
+            self.add(Kind::SuspendedClients, &text, advice, "client list");
         }
         for name in &status.suspended_operators {
-            let advice = "Remove it. Or, once only its owner has its key, use 'operator resume'.";
+            let advice = format!(
+                "Run 'keyraft operator remove {name}', or 'keyraft operator resume {name}' once only its owner has its key."
+            );
             let text = format!("the operator '{name}' is suspended");
-            self.add(Kind::SuspendedOperator, &text, advice, &format!("operator remove {}", word(name)));
+            self.add(Kind::SuspendedOperator, &text, &advice, "operator list");
         }
     }
 
@@ -228,12 +233,15 @@ impl Items<'_> {
                 "the stored certificate '{label}' ({}, object {object} of the partition '{partition}') {when}",
                 found.subject
             );
-            let show = format!("key show {object} --partition {}", word(partition));
+            let show = format!("key show id:{object} --partition {}", word(partition));
             self.add(Kind::StoredCertificate, &text, advice, &show);
         }
         if let more @ 1.. = open.certificate_count.saturating_sub(open.certificates.len() as u64) {
-            let text = format!("{more} more stored certificates expire soon or have expired");
-            self.add(Kind::StoredCertificate, &text, "Attend to those above, and ask again.", "status");
+            let text = format!(
+                "stored certificates that expire soon or have expired, and are not named here: {more}"
+            );
+            let advice = "The status names those that end next, and then those that have ended last.";
+            self.add(Kind::StoredCertificate, &text, advice, "status");
         }
     }
 
@@ -246,7 +254,7 @@ impl Items<'_> {
         if let more @ 1.. = facts.approval_count.saturating_sub(facts.approvals.len() as u64) {
             self.add(
                 Kind::Approval,
-                &format!("{more} more requests are open"),
+                &format!("open requests that are not named here: {more}"),
                 "List them.",
                 "approval list",
             );
@@ -278,7 +286,8 @@ impl Items<'_> {
             } else {
                 let advice = "Only a recovery key opens backups. Create one offline with 'keyraft recovery-key create \
                               --out DIR', bring its recovery.pem here, and give it to the group.";
-                self.add(Kind::Backup, &text, advice, "recovery-key add recovery.pem");
+                let add = self.installation.keyraft_with_files("recovery-key add recovery.pem");
+                self.add_step(Kind::Backup, &text, step(advice, add, None));
             }
         }
         let clients = details.certificates.as_ref().map_or(&[][..], |report| &report.newer_than_backup);
@@ -296,7 +305,8 @@ impl Items<'_> {
 }
 
 fn renewal(row: &CertificateFields, installation: &Installation) -> Step {
-    let renew = || installation.keyraft(&format!("client renew {0} --out {0}-renewed", word(&row.name)));
+    let renew =
+        || installation.keyraft_with_files(&format!("client renew {0} --out {0}-renewed", word(&row.name)));
     let (advice, command) = match row.expiry.kind {
         ExpiryKind::KmipAuthority => ("Replace it.", installation.keyraft("kmip-ca create")),
         ExpiryKind::KmipPort(member) => {

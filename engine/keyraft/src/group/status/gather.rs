@@ -44,6 +44,8 @@ pub struct Details {
     pub backup: Option<BackupStatus>,
     pub approval_rules: ApprovalRules,
     pub open_items: OpenItems,
+    /// True if the member's release cannot list them.
+    pub lacks_open_items: bool,
     pub certificates: Option<CertificateReport>,
     /// None for an ordinary group.
     pub lock: Option<LockStatus>,
@@ -125,6 +127,12 @@ impl Requests<'_> {
                 Ok(all) => all,
                 Err(result) => return result,
             };
+        // It needs only the answering member's release, whatever the group's level is.
+        let open_items = match self.request(typed::open_items()).await {
+            Err(failure) if failure.kind == FailureKind::Unsupported => None,
+            Err(failure) if failure.kind == FailureKind::Forbidden => Some(OpenItems::default()),
+            listed => Some(listed?),
+        };
         let first = Details {
             copies,
             standing,
@@ -139,7 +147,8 @@ impl Requests<'_> {
                 .request_if_allowed(group, typed::approval_rules())
                 .await?
                 .unwrap_or_default(),
-            open_items: self.request_if_allowed(group, typed::open_items()).await?.unwrap_or_default(),
+            lacks_open_items: open_items.is_none(),
+            open_items: open_items.unwrap_or_default(),
             ..Details::default()
         };
         let ((certificates, lock), (failed_lookups, scrubs)) = try_join(

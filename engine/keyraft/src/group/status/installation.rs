@@ -1,7 +1,7 @@
 //! Commands that work where they are read: with the caller's own options, and for the way in which the members are run.
 //! People paste them into a shell, so every word that somebody has chosen is quoted. Pure.
 
-use super::facts::{Facts, date};
+use super::facts::Facts;
 use keyraft_client::domain::{HostPort, MemberId};
 use keyraft_client::escape;
 use keyraft_client::protocol::{Deployment, Launcher};
@@ -132,7 +132,6 @@ pub struct Installation {
     /// How the answering member is run, if it says so.
     own: Option<Deployment>,
     others: Vec<(MemberId, Deployment)>,
-    today: String,
 }
 
 impl Installation {
@@ -153,7 +152,7 @@ impl Installation {
             Some((other.member, said.cloned().or_else(guess)?))
         });
         let others = others.collect();
-        Self { caller, answered_by, own: own.map(|(_, it)| it.clone()), others, today: date(facts.now) }
+        Self { caller, answered_by, own: own.map(|(_, it)| it.clone()), others }
     }
 
     /// Without any word from the members, the caller's options show whether the packages' defaults apply.
@@ -181,10 +180,13 @@ impl Installation {
         }
     }
 
-    /// The same at another socket of the caller's machine.
-    pub fn keyraft_at_socket(&self, socket: &Path, arguments: &str) -> String {
-        self.container().and_then(exec_prefix).unwrap_or_default()
-            + &self.caller.at_socket(socket).command(arguments)
+    /// The same for a command that reads or writes files. A member's container has no place for them, so the command runs
+    /// outside, with an operator's folder.
+    pub fn keyraft_with_files(&self, arguments: &str) -> String {
+        match self.container() {
+            Some(_) => Invocation::default().as_operator(Path::new("FOLDER"), None).command(arguments),
+            None => self.caller.command(arguments),
+        }
     }
 
     /// A command for one member, which is run on its machine.
@@ -210,10 +212,19 @@ impl Installation {
         if !self.caller.is_remote && self.own.as_ref().is_some_and(|own| own.has_backup_timer) {
             return "systemctl start keyraft-backup.service".into();
         }
-        // A file inside a container would be lost with it.
-        let redirection = if self.container().is_some() { "- > " } else { "" };
-        self.keyraft(&format!("backup create {redirection}keyraft-{}.backup", self.today))
+        self.keyraft(&backup_arguments("keyraft", self.container().is_some()))
     }
+
+    /// The same for a backup of what one member has.
+    pub(super) fn backup_on_machine(&self, member: MemberId, name: &str) -> String {
+        self.on_machine(member, &backup_arguments(name, exec_prefix(&self.deployment(member)).is_some()))
+    }
+}
+
+/// A file inside a container would be lost with it. The shell adds the time, so that the command never replaces a file.
+fn backup_arguments(name: &str, is_in_container: bool) -> String {
+    let redirection = if is_in_container { "- > " } else { "" };
+    format!("backup create {redirection}{name}-$(date +%Y%m%dT%H%M%S).backup")
 }
 
 /// A silent member is probably run like the answering one, with its own name in the place of that one's.

@@ -45,6 +45,13 @@ pub(super) fn findings_and_notes(
             format_utc(at)
         )
     }));
+    notes.extend(details.lacks_open_items.then(|| {
+        format!(
+            "the release of {} lists neither open requests nor stored certificates that expire: ask an upgraded \
+             member, or see 'keyraft approval list'",
+            status.answered_by
+        )
+    }));
     notes.extend(details.failure.iter().map(|why| {
         format!(
             "the virtual addresses, what depends on one member, and what needs attention are not known: {}",

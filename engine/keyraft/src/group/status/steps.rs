@@ -68,17 +68,17 @@ pub(super) fn steps_during_start(
 }
 
 fn conflict_step(member: MemberId, has_recovery_key: bool, installation: &Installation) -> Step {
-    let (text, arguments) = if has_recovery_key {
+    let (text, command) = if has_recovery_key {
         let text = format!(
             "Save the keys of {member} on its machine. The command lists what only that member knows."
         );
-        (text, "backup create conflict.backup")
+        (text, installation.backup_on_machine(member, "conflict"))
     } else {
         let text =
             format!("On the machine of {member}, list what only that member knows. Then choose one history.");
-        (text, "check")
+        (text, installation.on_machine(member, "check"))
     };
-    step(text, installation.on_machine(member, arguments), Some(Event::HistoryConflict))
+    step(text, command, Some(Event::HistoryConflict))
 }
 
 fn repair_steps(
@@ -108,12 +108,10 @@ fn repair_steps(
 fn finding_step(facts: &Facts, finding: &Finding, installation: &Installation) -> Option<Step> {
     let member = finding.member?;
     if finding.cause == Cause::NotFinal {
-        let text = format!("Switch the machine of {member} off, and then tell the group.");
-        return Some(step(
-            text,
-            installation.keyraft(&format!("member remove {member} --machine off")),
-            None,
-        ));
+        let text = format!(
+            "Switch the machine of {member} off. Only then run 'keyraft member remove {member} --machine off', and ask again."
+        );
+        return Some(step(text, installation.keyraft("status"), None));
     }
     member_step(&finding.cause, facts.members.iter().find(|row| row.member.member == member)?, installation)
 }
@@ -173,5 +171,5 @@ fn ceremony_step(lock: &LockFields, installation: &Installation) -> Option<Step>
     } else {
         return None;
     };
-    Some(step(text, installation.keyraft(command.trim_start_matches("keyraft ")), None))
+    Some(step(text, installation.keyraft_with_files(command.trim_start_matches("keyraft ")), None))
 }
