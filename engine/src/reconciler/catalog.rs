@@ -3,12 +3,13 @@
 
 use super::sorted_list::SortedList;
 use super::word_index::WordIndex;
-use crate::context::truncated;
 use crate::virtual_slot::Entry;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     KeyAlgorithm, LogIndex, MemberId, Name, ObjectClass, ObjectId, PartitionId, TokenCapabilities,
 };
+use keyraft_core::escape::shortened;
+use keyraft_core::limits::TEXT_MAX_BYTES;
 use keyraft_state::{Object, Phase, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -137,8 +138,11 @@ impl Catalog {
     ) {
         let Some(validity) = &entry.validity else { return };
         // Certificates that have only alternative names do not replace each other.
-        let name =
-            if validity.subject.is_empty() { truncated(&entry.label) } else { validity.subject.clone() };
+        let name = if validity.subject.is_empty() {
+            shortened(&entry.label, TEXT_MAX_BYTES)
+        } else {
+            validity.subject.clone()
+        };
         let subject = (partition, name, validity.purpose.clone());
         let mut all = self.subjects.remove(&subject).unwrap_or_default();
         if let Some(last) = all.last() {
@@ -207,16 +211,18 @@ impl Catalog {
         Some((ring.1, versions.len(), versions.iter().rev().take(count).map(|(_, id)| *id).collect()))
     }
 
-    /// At most `count` certificates that end before a time, the earliest first. One counts as replaced, and is left out, if
-    /// its partition has a later one with the same subject, key algorithm and key usage.
+    /// At most `count` certificates that end before a time, the latest first, so that many expired ones
+    /// cannot hide one that is about to end. One counts as replaced, and is left out, if its partition has
+    /// a later one with the same subject, key algorithm and key usage.
     pub fn certificates(&self, before: UnixMillis, count: usize) -> Vec<StoredCertificate> {
         let certificate = |&(not_after, object): &(UnixMillis, ObjectId)| {
             let row = self.rows.get(&object)?;
             let entry = row.entry.as_ref()?;
-            let (label, subject) = (truncated(&entry.label), entry.validity.as_ref()?.subject.clone());
+            let (label, subject) =
+                (shortened(&entry.label, TEXT_MAX_BYTES), entry.validity.as_ref()?.subject.clone());
             Some(StoredCertificate { object, partition: row.partition, label, subject, not_after })
         };
-        self.expiries.range(..(before, ObjectId(0))).take(count).filter_map(certificate).collect()
+        self.expiries.range(..(before, ObjectId(0))).rev().take(count).filter_map(certificate).collect()
     }
 }
 
@@ -293,10 +299,10 @@ pub(crate) mod tests {
         let labels = |catalog: &Catalog, before| {
             Vec::from_iter(catalog.certificates(UnixMillis(before), 9).into_iter().map(|row| row.label))
         };
-        assert_eq!(labels(&catalog, u64::MAX), ["1960", "2035", "2036", "2037", "2040"]);
+        assert_eq!(labels(&catalog, u64::MAX), ["2040", "2037", "2036", "2035", "1960"]);
         catalog.set(ObjectId(1), None, None);
-        assert_eq!(labels(&catalog, 2_000_000_000_000), ["1960", "2030"]);
-        let second = catalog.certificates(UnixMillis(u64::MAX), 2).remove(1);
-        assert_eq!((second.not_after.0, second.subject.as_str()), (1_893_456_000_000, "CN=a"));
+        assert_eq!(labels(&catalog, 2_000_000_000_000), ["2030", "1960"]);
+        let latest = catalog.certificates(UnixMillis(2_000_000_000_000), 1).remove(0);
+        assert_eq!((latest.not_after.0, latest.subject.as_str()), (1_893_456_000_000, "CN=a"));
     }
 }

@@ -69,7 +69,8 @@ impl Validity {
         let certificate =
             (record.class == ObjectClass::Certificate).then(|| parse(record.bytes(A::VALUE)))??;
         let seconds = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
-        let subject = crate::context::truncated(&certificate.subject().to_string());
+        let subject =
+            keyraft_core::escape::shortened(&certificate.subject().to_string(), limits::TEXT_MAX_BYTES);
         let usage = certificate
             .extensions()
             .iter()
