@@ -64,6 +64,17 @@ impl Primary {
         self.leaders.lock().postpone(leadership::ranking(&candidates, rule), self.cx.me, now)
     }
 
+    /// The ranking that will apply once this member has stepped down, which frees the one that did so before. A successor
+    /// from the present ranking could pass the leadership on at once.
+    fn rank_successors(&self) -> Vec<MemberId> {
+        let before = self.node_health.note_stepped_down(Some(self.cx.consensus.current_leadership().term));
+        self.record_own_report();
+        let ranking = self.rank_candidates(self.cx.clock.now());
+        self.node_health.note_stepped_down(before);
+        self.record_own_report();
+        ranking
+    }
+
     /// Records the current leader, and logs a warning if the leader changes often.
     pub fn note_leader(&self) {
         let (leadership, now) = (self.cx.consensus.current_leadership(), self.cx.clock.now());
@@ -204,7 +215,7 @@ impl Primary {
         let voters = self.cx.consensus.voters();
         let in_sync = self.cx.state.read(|state| state.in_sync());
         let fit = |m: &MemberId| *m != self.cx.me && voters.contains(m) && in_sync.contains(m);
-        let ranked = self.rank_candidates(self.cx.clock.now()).into_iter();
+        let ranked = self.rank_successors().into_iter();
         let running = voters.iter().copied().filter(|member| !self.cx.links.is_absent(*member));
         let target = match to {
             Some(member) if member == self.cx.me => return Ok(Answer::Done),

@@ -112,6 +112,18 @@ fn one_step_down_makes_any_member_the_primary() {
 }
 
 #[test]
+fn successor_after_a_step_down_stays_the_primary() {
+    scenario(3, |group| {
+        for _ in 0..5 {
+            let term = group.status(0).term;
+            group.call(0, ClientRequest::StepDown { to: None }).expect("steps down");
+            group.advance(LEADER_TRANSFER_STEADY * 2);
+            assert_eq!(group.status(0).term, term + 1);
+        }
+    });
+}
+
+#[test]
 fn step_down_succeeds_only_if_the_chosen_member_is_elected() {
     scenario(5, |group| {
         group.make_primary(0);
