@@ -39,19 +39,25 @@ async fn runs_elsewhere(member: &Member) -> bool {
     member.supervisor().is_some() || member.socket.connect().await.is_ok()
 }
 
-/// A member that no primary confirms as in sync. After a restart, the member's own status may be outdated.
+/// A member that no primary confirms as in sync, and that was not removed. After a restart, the member's own status may
+/// be outdated.
 async fn first_unconfirmed(group: &Group) -> Option<&Member> {
+    let (mut unconfirmed, mut listed) = (Vec::new(), None);
     for member in &group.members {
-        let is_confirmed = async {
-            let id = member.requests().status().await.ok()?.answered_by;
+        let confirmed = async {
             let standing = member.requests().request(typed::standing()).await.ok()?;
-            Some(standing.unconfirmed.is_none() && standing.in_sync.contains(&id))
+            let status = member.requests().status().await.ok()?;
+            (standing.unconfirmed.is_none() && standing.in_sync.contains(&status.answered_by))
+                .then_some(status)
         };
-        if is_confirmed.await != Some(true) {
-            return Some(member);
+        match confirmed.await {
+            Some(status) => listed = Some(status.members),
+            None => unconfirmed.push(member),
         }
     }
-    None
+    let is_listed =
+        |member: &&Member| listed.as_ref().is_none_or(|all| all.iter().any(|row| row.name == member.name));
+    unconfirmed.into_iter().find(is_listed)
 }
 
 fn with_help(error: CommandError, member: &Member) -> CommandError {

@@ -120,6 +120,15 @@ fn failed_start_keeps_the_group() {
 }
 
 #[test]
+fn start_does_not_wait_for_a_member_that_has_left() {
+    let trial = Trial::new();
+    let killed = trial.start("")[1];
+    trial.run(&format!(". trial/env; keyraft member leave c --yes; kill -9 {killed}"));
+    assert_ne!(trial.start("")[1], killed);
+    assert!(trial.run(". trial/env; keyraft status").contains("2 of 2 members in sync"));
+}
+
+#[test]
 fn other_directories_are_left_alone() {
     let trial = Trial::new();
     trial.run("mkdir mine broken empty; echo a > mine/file; echo '{' > broken/demo.json");
