@@ -35,11 +35,9 @@ const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(1);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(7);
 
 pub(super) struct Source {
-    home: MemberClient,
+    global: Global,
     /// None with an operator's folder.
     socket: Option<PathBuf>,
-    /// Those of the operator, unless it has chosen one member.
-    credentials: Option<Credentials>,
     client_folder: Option<PathBuf>,
     invocation: Invocation,
     memory: Mutex<Memory>,
@@ -48,6 +46,11 @@ pub(super) struct Source {
 /// What the last complete answer has told.
 #[derive(Clone)]
 struct Memory {
+    home: MemberClient,
+    /// Those of the operator, unless it has chosen one member.
+    credentials: Option<Credentials>,
+    /// The addresses of the members when the operator's folder was read.
+    addresses: Vec<String>,
     group: Remembered,
     /// The other members by their addresses, or by their sockets, most of which are on other machines and do not answer.
     neighbours: BTreeMap<String, Neighbour>,
@@ -72,17 +75,40 @@ impl Source {
         let is_configured = socket.is_some() && global.socket.is_none();
         let config = is_configured.then(|| Config::load(&global.config)).transpose()?;
         let first = in_time(REFRESH_TIMEOUT, Snapshot::fetch(&home, invocation.clone())).await?;
-        let group = Remembered::of(&first.report, first.report.facts.status.answered_by);
-        let memory = Memory { group, neighbours: BTreeMap::new(), current: home.clone(), machine: None };
+        let memory = Mutex::new(Memory {
+            home: home.clone(),
+            credentials: credentials(global),
+            addresses: Vec::new(),
+            group: Remembered::of(&first.report, first.report.facts.status.answered_by),
+            neighbours: BTreeMap::new(),
+            current: home.clone(),
+            machine: None,
+        });
         let client_folder = config.and_then(|config| config.client_folder);
-        let folder =
-            global.operator.as_deref().filter(|_| global.via.is_none()).map(OperatorFolder::read).transpose();
-        let credentials =
-            folder.map_err(|why| CommandError::new(Exit::Config, why, ""))?.map(|it| it.credentials);
-        let source =
-            Self { home, socket, credentials, client_folder, invocation, memory: Mutex::new(memory) };
-        source.remember(&first, &source.home, true);
+        let source = Self { global: global.clone(), socket, client_folder, invocation, memory };
+        source.follow_members(&first).await;
+        source.remember(&first, &home, true);
         Ok(source)
+    }
+
+    /// An operator's client trusts only the members in its folder. A page may stay open until all of those are replaced.
+    async fn follow_members(&self, Snapshot { report, .. }: &Snapshot) {
+        let addresses = Vec::from_iter(report.facts.members.iter().map(|row| row.member.address.clone()));
+        if self.socket.is_some() || !report.facts.confirmed || addresses == self.memory.lock().addresses {
+            return;
+        }
+        // The first connection updates the folder, and the second has its members.
+        let connect = async {
+            self.global.connect().await?;
+            self.global.connect().await
+        };
+        // After an error, the next refresh tries again.
+        if let Ok(home) = in_time(NEIGHBOUR_TIMEOUT, connect).await {
+            let mut memory = self.memory.lock();
+            (memory.home, memory.credentials, memory.addresses) =
+                (home, credentials(&self.global), addresses);
+            memory.neighbours.clear();
+        }
     }
 
     pub async fn snapshot(&self) -> Result<Snapshot, Box<Outage>> {
@@ -104,8 +130,9 @@ impl Source {
 
     async fn ask(&self) -> Result<Snapshot> {
         let limit = if self.socket.is_some() { limits::ATTEMPT } else { REQUEST_TIMEOUT };
-        let at_home = match ask_once(&self.home, typed::status(), limit).await {
-            Ok(_) => Snapshot::fetch(&self.home, self.invocation.clone()).await,
+        let home = self.memory.lock().home.clone();
+        let at_home = match ask_once(&home, typed::status(), limit).await {
+            Ok(_) => Snapshot::fetch(&home, self.invocation.clone()).await,
             Err(error) => Err(error),
         };
         let other = match &at_home {
@@ -114,7 +141,10 @@ impl Source {
             _ => self.ask_others(at_home.as_ref().ok()).await,
         };
         let Some(mut snapshot) = other else {
-            return at_home.inspect(|own| self.remember(own, &self.home, true));
+            let own = at_home?;
+            self.follow_members(&own).await;
+            self.remember(&own, &home, true);
+            return Ok(own);
         };
         let absence = match at_home {
             _ if self.socket.is_none() => return Ok(snapshot),
@@ -133,6 +163,7 @@ impl Source {
             && is_better(is_confirmed)
         {
             let snapshot = Snapshot::fetch(&client, invocation).await.ok()?;
+            self.follow_members(&snapshot).await;
             self.remember(&snapshot, &client, false);
             return Some(snapshot);
         }
@@ -184,7 +215,7 @@ impl Source {
                 None => Some(&row.member.address),
             };
             if let Some(place) = place.filter(|place| !memory.neighbours.contains_key(*place))
-                && let Some(neighbour) = self.neighbour_at(place)
+                && let Some(neighbour) = self.neighbour_at(place, memory.credentials.clone())
             {
                 // If this drops a present member, the next answer brings it back.
                 if memory.neighbours.len() >= 2 * limits::MEMBERS_MAX {
@@ -196,9 +227,9 @@ impl Source {
     }
 
     /// Connects when it is first used.
-    fn neighbour_at(&self, place: &str) -> Option<Neighbour> {
+    fn neighbour_at(&self, place: &str, credentials: Option<Credentials>) -> Option<Neighbour> {
         let Some(own) = &self.socket else {
-            let address = MemberAddress::HostPort(place.into(), self.credentials.clone()?);
+            let address = MemberAddress::HostPort(place.into(), credentials?);
             return Some(Neighbour { client: remote(vec![address]), invocation: self.invocation.clone() });
         };
         let socket = Some(Path::new(place)).filter(|socket| socket != own)?;
@@ -231,6 +262,11 @@ async fn in_time<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> R
         let what = format!("there was no answer within {} s", limit.as_secs());
         Err(CommandError::new(Exit::Unreachable, what, "check the member's process"))
     })
+}
+
+fn credentials(global: &Global) -> Option<Credentials> {
+    let folder = global.operator.as_deref().filter(|_| global.via.is_none())?;
+    Some(OperatorFolder::read(folder).ok()?.credentials)
 }
 
 /// None if this user may not read the folder.

@@ -3,11 +3,13 @@
 use super::browser::Browser;
 use super::support::{Dashboard, paste};
 use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::commands::form_with_spare;
 use keyraft_tests::group::program;
-use keyraft_tests::network::{Network, member_address};
+use keyraft_tests::locked::CREATE_TOKEN;
+use keyraft_tests::network::Network;
 use keyraft_tests::{Group, eventually, root};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -178,21 +180,11 @@ async fn page_leaves_a_member_that_answers_but_is_cut_off() {
     let network = Network::for_group(&mut group);
     group.create_group().await;
     group.json(0, &["operator", "add", "ops", "--out", &group.path("ops").display().to_string()]).await;
-    // The operator's client knows only the member that is cut off.
-    let members = fs::read_to_string(group.path("ops/members.txt")).expect("reads");
-    let first = members.lines().find(|line| line.starts_with(&member_address(0))).expect("lists a");
-    fs::write(group.path("ops/members.txt"), first).expect("writes");
     let remote = Dashboard::start_with(network.command(&program()), "--operator", &group.path("ops")).await;
     let local = Dashboard::start("--socket", &group.path("a/sock")).await;
     let browser = Browser::start().await;
     browser.open(&local.link);
     browser.wait_for("#health", &["All is well"]).await;
-
-    for peer in ["10.77.0.2", "10.77.0.3"] {
-        network.in_member(0, &format!("ip route add blackhole {peer}"));
-    }
-    let parts = ["Degraded", "keys can be used and changed", "m1 ('a'), which no primary confirms"];
-    browser.wait_for("#health", &parts).await;
 
     // The browser is in another network than this dashboard.
     let (page, token) = remote.link.split_once("#token=").expect("has a token");
@@ -202,10 +194,33 @@ async fn page_leaves_a_member_that_answers_but_is_cut_off() {
         curl.args(arguments).output().expect("runs").stdout
     };
     curl(&["--data", token, &format!("{page}session")]);
+    let state = || serde_json::from_slice::<Value>(&curl(&[&format!("{page}state")])).expect("is JSON");
+    assert_eq!(state()["answered_by"], "m1", "the operator's client would not need to leave it");
+
+    for peer in ["10.77.0.2", "10.77.0.3"] {
+        network.in_member(0, &format!("ip route add blackhole {peer}"));
+    }
+    let parts = ["Degraded", "keys can be used and changed", "m1 ('a'), which no primary confirms"];
+    browser.wait_for("#health", &parts).await;
     eventually(async || {
-        let state: serde_json::Value =
-            serde_json::from_slice(&curl(&[&format!("{page}state")])).expect("is JSON");
+        let state = state();
         (state["can_change"] == true && state["answered_by"] != "m1").then_some(()).ok_or(state.to_string())
     })
     .await;
+}
+
+#[tokio::test]
+async fn page_of_an_operator_outlives_all_members_of_its_folder() {
+    let mut group = form_with_spare(1).await;
+    group.json(0, &["operator", "add", "ops", "--out", &group.path("ops").display().to_string()]).await;
+    let dashboard = Dashboard::start("--operator", &group.path("ops")).await;
+    let browser = Browser::start().await;
+    browser.open(&dashboard.link);
+    group.join(1, 0, &CREATE_TOKEN).await.assert_success();
+    group.start(1).await;
+    browser.wait_for("#health", &["2 of 2 members in sync"]).await;
+    group.json(0, &["member", "leave"]).await;
+    group.kill(0);
+    browser.wait_for("#health", &["1 of 1 members in sync"]).await;
+    browser.wait_for("#updated", &["from m2"]).await;
 }
