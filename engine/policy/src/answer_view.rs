@@ -14,7 +14,8 @@ use keyraft_core::domain::{
     Principal, Role,
 };
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ApprovalAnswer, FailureKind, GroupStatus, KeyRef, SlotAnswer,
+    Answer, ApiError, ApiResult, ApprovalAnswer, CoverageSummary, FailureKind, GroupStatus, KeyRef,
+    SlotAnswer,
 };
 use keyraft_state::{OperatorLimit, State};
 use std::collections::BTreeSet;
@@ -44,6 +45,9 @@ impl Admitted<'_> {
             && let SlotAnswer::Partitions(rows) = &mut reply.answer
         {
             rows.retain(|row| is_own(row.id));
+        } else if let Answer::FoundObjects(found) = answer {
+            found.summary =
+                CoverageSummary { outdated: found.summary.outdated, ..CoverageSummary::default() };
         } else if let Answer::Approval(ApprovalAnswer::Request(Some(row))) = answer {
             let mut approvers =
                 row.status.rules.iter().flat_map(|it| &it.rule.operators).map(Principal::of_operator);

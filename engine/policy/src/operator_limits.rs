@@ -6,7 +6,7 @@ use keyraft_core::domain::{
 };
 use keyraft_protocol::{
     ApprovalCall, AuditRequest, BackupRequest, ClientRequest as R, EnrollmentPurpose, KmipAuthorityRequest,
-    LockRequest, ManagementRequest as M, OwnListRequest, SlotRequest,
+    LockRequest, ManagementRequest as M, ObjectQuery, OwnListRequest, SlotRequest,
 };
 use keyraft_state::{OperatorLimit, State};
 use std::collections::BTreeSet;
@@ -45,7 +45,10 @@ impl Own<'_> {
             | R::Audit(AuditRequest::RecordedUses(partition, _)) => self.partitions.contains(partition),
             R::Audit(AuditRequest::Search(search)) => self.partitions.contains(&search.partition),
             R::CompareAndSet(request) => self.has_object(request.object),
-            R::SetPin { partition, .. } => self.has_partition(partition),
+            R::SetPin { partition, .. }
+            | R::FindObjects(ObjectQuery::Named { partition: Some(partition), .. }) => {
+                self.has_partition(partition)
+            }
             R::AddClient { .. } => self.partitions.contains(&PartitionId::DEFAULT),
             R::RemoveClient(name) => self.has_client(name),
             R::Management(request) => match &**request {

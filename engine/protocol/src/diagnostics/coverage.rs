@@ -102,7 +102,7 @@ pub struct FoundObjects {
     pub rows: Vec<FoundObject>,
     /// True if there are further ones.
     pub more: bool,
-    /// About all objects of the group, whatever the query is.
+    /// About all objects of the group, whatever the query is. An operator of some partitions gets no counts.
     pub summary: CoverageSummary,
 }
 
@@ -186,7 +186,7 @@ pub struct CoverageSummary {
     pub missing: u64,
     /// The others, which no member is known to lack.
     pub unknown: u64,
-    /// Those of the unknown ones that the answering member has not read yet.
+    /// Those of the unknown ones that the answering member has not read yet, or for which no member has answered.
     pub unread: u64,
     /// The member-only keys among all of these.
     pub member_only: u64,

@@ -79,6 +79,13 @@ impl Diagnostics {
 
     /// Without a quorum, it answers from this member's own state, and says so.
     pub async fn find_objects(&self, query: ObjectQuery) -> ApiResult<FoundObjects> {
+        if self.cx.state.read(|state| state.has_removed(self.cx.me)) {
+            let text = format!(
+                "{} was removed from the group, and does not know its objects: ask a member",
+                self.cx.me
+            );
+            return Err(ApiError::new(FailureKind::Refused, text));
+        }
         let is_confirmed = self.cx.has_primary_contact() && self.quorum.catch_up(HEALTH_REPORT_TIMEOUT).await;
         let (members, own_keys, is_indexed) = Box::pin(self.ask_about_objects()).await;
         let (catalog, state) = (self.index.catalog(), self.cx.state.read(State::clone));
@@ -86,8 +93,8 @@ impl Diagnostics {
         let (gaps, missing) = find_gaps(&state, &catalog, &members);
         let unread = if is_indexed { 0 } else { state.active_count().saturating_sub(catalog.count()) };
         let mut summary = summarize(&members, (catalog.count(), missing), &own_keys);
-        summary.unread = unread as u64;
-        summary.unknown += summary.unread;
+        summary.unread += unread as u64;
+        summary.unknown += unread as u64;
         summary.outdated = (!is_confirmed || !is_indexed).then_some(self.cx.me);
         // An isolated member of a group with fencing says nothing about keys.
         if !is_confirmed && state.options().isolated_service == IsolatedService::Fence {
@@ -294,8 +301,18 @@ fn summarize(
     let missing = missing + own_keys.iter().filter(|row| is_missing(row)).count();
     let others = (objects + own_keys.len() - missing) as u64;
     let (complete, unknown) = if silent.is_empty() { (others, 0) } else { (0, others) };
+    // Without any answer, "on every member that answers" would be true, and mislead.
+    let unread = if silent.len() == members.len() { unknown } else { 0 };
     let member_only = own_keys.len() as u64;
-    CoverageSummary { complete, missing: missing as u64, unknown, member_only, silent, ..Default::default() }
+    CoverageSummary {
+        complete,
+        missing: missing as u64,
+        unknown,
+        unread,
+        member_only,
+        silent,
+        outdated: None,
+    }
 }
 
 /// The secret and private keys in the own slot of each member that has any, and has answered.
@@ -372,6 +389,7 @@ mod tests {
             let (first, total) = find_gaps(&state, &catalog, &members);
             prop_assert_eq!(&first[..], &missing[..missing.len().min(FOUND_OBJECTS_MAX + 1)]);
             let summary = summarize(&members, (catalog.count(), total), &[]);
+            prop_assert_eq!(summary.unread, if members.values().all(Option::is_none) { count } else { 0 });
             prop_assert_eq!(
                 (summary.complete, summary.missing, summary.objects()),
                 (complete.len() as u64, missing.len() as u64, count)

@@ -36,8 +36,8 @@ impl Action for Coverage {
                 found.rows.len()
             );
         }
-        if global.json && found.summary.outdated.is_some() {
-            eprintln!("warning: {}", found.summary);
+        if let Some(member) = found.summary.outdated.filter(|_| global.json || found.summary.objects() == 0) {
+            eprintln!("warning: this may be outdated: {member} has no quorum, or is catching up");
         }
         Ok(show_found(&found))
     }
@@ -128,7 +128,8 @@ fn show_found(FoundObjects { rows, summary, .. }: &FoundObjects) -> CommandOutpu
         true => "No object was found.".into(),
         false => coverage_table(&["OBJECT", "LABEL", "PARTITION", "KIND", "PROTECTION"], lines.collect()),
     };
-    let text = format!("{list}\n\nIn the whole group, {summary}");
+    // An operator of some partitions gets no counts.
+    let text = if summary.objects() == 0 { list } else { format!("{list}\n\nIn the whole group, {summary}") };
     CommandOutput::new(text, Vec::from_iter(rows.iter().map(NamedObject::new)))
 }
 
