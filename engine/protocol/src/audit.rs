@@ -91,6 +91,9 @@ requests! {
 
         /// Lets a member verify a log and search it, for an operator that may not read it.
         Search(search: Box<AuditSearch>) => listing(Feature::FormerAuditLogs);
+
+        /// The primary has copied all that the receiver has listed in its answer to Close. The answer is HandedOver.
+        Taken => read(Feature::FormerAuditLogs).sent_by(Senders::Members);
     }
 }
 
@@ -126,6 +129,8 @@ pub struct FormerAuditLogs {
     pub heads: Vec<(MemberId, HeldAuditHeads)>,
     /// False while a removal is about to add a log.
     pub is_settled: bool,
+    /// True if the primary has taken this member's own log. After its removal, a member cannot ask the primary.
+    pub is_taken: bool,
 }
 
 /// A search of one log for a signature of one key.

@@ -48,6 +48,7 @@ pub fn requests() -> impl Iterator<Item = ClientRequest> {
             signatures: ["5be1".into()].into(),
             data: Some(["4bb0".into()].into()),
         })),
+        AuditRequest::Taken,
     ];
     all.into_iter().map(ClientRequest::Audit).chain([ClientRequest::KeyRestore(restore.into())])
 }
@@ -63,6 +64,7 @@ pub fn answers() -> impl Iterator<Item = Answer> {
             logs: vec![FORMER],
             heads: vec![(FORMER, HeldAuditHeads::default())],
             is_settled: true,
+            is_taken: false,
         }),
         AuditAnswer::Unfinished,
         AuditAnswer::HandedOver,

@@ -206,7 +206,7 @@ pub const OPTIONS: &[OptionInfo] = &[
     },
     OptionInfo {
         name: "audit_keep_mib",
-        meaning: "How much of its audit log each member keeps. Older files are deleted.",
+        meaning: "How much each member keeps of its own and former members' audit logs.",
         values: "a number of MiB, or 0 to keep everything",
         parse: |text| text.parse().ok().map(AuditKeep).map(GroupOption::AuditKeepMib),
         value: |options| OptionValue::Number(options.audit_keep_mib.0),

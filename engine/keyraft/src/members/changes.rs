@@ -92,7 +92,7 @@ impl Admin {
     /// Removes the member with this name permanently, and begins a rotation of the SMK. It does not have to run. A member
     /// that has lost its disk can then join again under its name, and inherits its places in host configurations.
     ///
-    /// A member that runs hands its audit log to the group. For a large log, the call can take longer than its timeout.
+    /// A member that runs hands its audit log to the group. So the call can take longer than its timeout.
     /// Objects that were never replicated, such as those of its own slot, are lost with it, and nothing checks for them.
     ///
     /// # Errors

@@ -20,6 +20,7 @@ pub enum Urgency {
 }
 
 const HAND_OVER_URGENT_MAX: Duration = Duration::from_secs(20);
+const HAND_OVER_CONFIRMATION_MAX: Duration = Duration::from_secs(5);
 const HAND_OVER_PLANNED_MAX: Duration = Duration::from_secs(600);
 
 impl Requests<'_> {
@@ -61,10 +62,12 @@ impl Requests<'_> {
             .then(|| finality::lacking_by_status(&group, &reports));
         let answers = reports.iter().any(|row| row.member == member && row.report.is_some());
         let can_hand_over = answers && group.supports(Feature::FormerAuditLogs);
+        let limit = match urgency {
+            Urgency::Urgent => HAND_OVER_URGENT_MAX,
+            Urgency::Planned => HAND_OVER_PLANNED_MAX,
+        };
         let mut handed = match can_hand_over {
-            true => {
-                self.hand_over_audit_log(member, urgency).await.unwrap_or_else(|error| Err(error.to_string()))
-            }
+            true => self.hand_over_audit_log(member, limit).await,
             false if answers => Err("not all members run this release".into()),
             false => Err("it does not answer".into()),
         };
@@ -84,11 +87,9 @@ impl Requests<'_> {
         };
         self.change(ClientRequest::RemoveMember(member)).await?;
 
-        if can_hand_over
-            && !is_cut_off
-            && let Ok(kept) = self.hand_over_audit_log(member, urgency).await
-        {
-            handed = kept.or_else(|why| handed.and(Err(why)));
+        if can_hand_over {
+            handed =
+                self.confirm_hand_over(member, group.answered_by).await.or_else(|why| handed.and(Err(why)));
         }
 
         let mut warnings = group.domain_warnings();
@@ -116,27 +117,33 @@ impl Requests<'_> {
         Ok(Removed { warnings, vacated, clients, lacking, member })
     }
 
-    /// Lets the primary copy a member's audit log. The inner error says why it has not.
-    async fn hand_over_audit_log(
-        self,
-        member: MemberId,
-        urgency: Urgency,
-    ) -> Result<Result<(), String>, ApiError> {
-        let limit = match urgency {
-            Urgency::Urgent => HAND_OVER_URGENT_MAX,
-            Urgency::Planned => HAND_OVER_PLANNED_MAX,
-        };
+    /// Lets the primary copy a member's audit log. The error says why it has not.
+    async fn hand_over_audit_log(self, member: MemberId, limit: Duration) -> Result<(), String> {
+        // A slow member must not use up the time of its removal.
+        self.member.end_shared_timeout();
         let end = Clock.now() + limit;
-        while Clock.now() < end {
-            match self.request(typed::audit(AuditRequest::HandOver(member))).await? {
-                AuditAnswer::HandedOver => return Ok(Ok(())),
-                AuditAnswer::Unavailable(why) => return Ok(Err(why)),
-                // A large log must not use up the time of the removal.
-                AuditAnswer::Unfinished => self.member.end_shared_timeout(),
-                _ => return Err(ApiError::unexpected_answer()),
+        while let Some(left) = end.checked_duration_since(Clock.now()).filter(|left| !left.is_zero()) {
+            let answer = self.within(left).request(typed::audit(AuditRequest::HandOver(member))).await;
+            match answer.map_err(|error| format!("the primary has not confirmed it: {error}"))? {
+                AuditAnswer::HandedOver => return Ok(()),
+                AuditAnswer::Unavailable(why) => return Err(why),
+                AuditAnswer::Unfinished => {}
+                _ => return Err(ApiError::unexpected_answer().to_string()),
             }
         }
-        Ok(Err(format!("it was not copied within {} s", limit.as_secs())))
+        Err(format!("it was not copied within {} s", limit.as_secs()))
+    }
+
+    /// The same after the removal. A caller that has lost its member can only ask that one.
+    async fn confirm_hand_over(self, member: MemberId, answered_by: MemberId) -> Result<(), String> {
+        if member == answered_by {
+            let own =
+                self.within(HAND_OVER_CONFIRMATION_MAX).request(typed::audit(AuditRequest::Former(member)));
+            if matches!(own.await, Ok(AuditAnswer::Former(former)) if former.is_taken) {
+                return Ok(());
+            }
+        }
+        self.hand_over_audit_log(member, HAND_OVER_CONFIRMATION_MAX).await
     }
 
     /// Says what a removal does not take from a member, if the group serves KMIP.

@@ -3,7 +3,7 @@
 use crate::audit::recording::callers::{MEMBER_LEAVE, MEMBER_LIST, MEMBER_START, MEMBER_STAY, MEMBER_STOP};
 use crate::audit::recording::uses;
 use crate::audit::task::queue::RECORDS_LOST;
-use crate::audit::{Record, share};
+use crate::audit::{Record, sha256_hex, share};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ClusterEpoch, MemberId};
 use keyraft_core::time_format::format_utc;
@@ -109,6 +109,10 @@ impl fmt::Display for Gap {
             GapKind::Incomplete => {
                 write!(f, "{member} was a member before {until}, and the export lacks its last records")
             }
+            GapKind::Imported if self.until_ms.is_none() => write!(
+                f,
+                "a key was imported at a time that these logs do not show, and the group cannot know what it had signed until then"
+            ),
             GapKind::Imported => write!(
                 f,
                 "a key was imported before {until}, and the group cannot know what it had signed until then"
@@ -126,6 +130,8 @@ pub struct GapSearch {
     lists: BTreeMap<MemberList, u64>,
     /// The gaps that end when their member has left.
     of_members: BTreeSet<(MemberId, GapKind)>,
+    /// The members whose logs end where an export does.
+    exported: BTreeSet<MemberId>,
 }
 
 /// What the records of one log have shown so far.
@@ -135,6 +141,8 @@ struct Log {
     is_stopped: bool,
     is_older_release: bool,
     shares: BTreeSet<String>,
+    /// The hash of the last line of each share, if the log is merged from several copies.
+    hashes: BTreeMap<String, String>,
     /// The end of the last gap of each kind that would otherwise be named again and again.
     ends: BTreeMap<(GapKind, Option<String>), u64>,
 }
@@ -167,6 +175,12 @@ impl MemberList {
 impl GapSearch {
     /// Takes the next record of a member.
     pub fn add(&mut self, member: MemberId, record: &Record) {
+        self.add_doubtful(member, record);
+        self.add_list(member, record);
+    }
+
+    /// The same for a record that may be forged, and so must not say when members have left.
+    pub fn add_doubtful(&mut self, member: MemberId, record: &Record) {
         // What is missing can be from the same millisecond.
         let (log, time) = (self.logs.entry(member).or_default(), record.time_ms.saturating_add(1));
         let follows = log.last.checked_add(1) == Some(record.seq);
@@ -194,18 +208,36 @@ impl GapSearch {
             || log.is_stopped && follows && ![MEMBER_START, MEMBER_STAY].contains(&record.action.as_str());
         (log.last, log.is_older_release) = (record.seq, record.group.is_none());
         log.shares.extend(record.share.clone());
-        self.add_list(record);
+    }
+
+    /// Takes each line of a log that is merged from several copies. An old one can end before a newer one begins, and then
+    /// the records between them are missing although each copy is intact.
+    pub fn link(&mut self, member: MemberId, record: &Record, line: &[u8]) {
+        let log = self.logs.entry(member).or_default();
+        for (share, hash) in record.share.iter().zip(&record.share_prev).chain(&record.share_heads) {
+            if log.hashes.get(share).is_some_and(|last| last != hash) {
+                let end = log.ends.entry((GapKind::Deleted, Some(share.clone()))).or_default();
+                *end = record.time_ms.saturating_add(1).max(*end);
+            }
+        }
+        log.hashes.extend(record.share.clone().map(|share| (share, sha256_hex(line))));
+    }
+
+    /// Only exports have this member's log. If that lacks its end, the member need not have crashed.
+    pub fn note_exported(&mut self, member: MemberId) {
+        self.exported.insert(member);
     }
 
     /// Takes the gaps of a log that another member has searched, and the records that list members.
     pub fn add_searched(&mut self, member: MemberId, gaps: Vec<Gap>, lists: &[Record]) {
         self.logs.insert(member, Log { is_stopped: true, ..Log::default() });
         self.gaps.extend(gaps);
-        lists.iter().for_each(|record| self.add_list(record));
+        lists.iter().for_each(|record| self.add_list(member, record));
     }
 
-    fn add_list(&mut self, record: &Record) {
-        if let Some(list) = MemberList::of(record) {
+    /// A member's own log does not say when it has left.
+    fn add_list(&mut self, author: MemberId, record: &Record) {
+        if let Some(list) = MemberList::of(record).filter(|list| list.members.contains(&author)) {
             let time = record.time_ms.saturating_add(1);
             self.lists.entry(list).and_modify(|first| *first = time.min(*first)).or_insert(time);
         }
@@ -240,8 +272,9 @@ impl GapSearch {
                 None if is_present => Some(GapKind::Unavailable),
                 None => Some(GapKind::Removed),
                 Some(log) if log.is_older_release => Some(GapKind::OlderRelease),
-                Some(_) if self.of_members.contains(&(member, GapKind::Incomplete)) => None,
-                Some(log) => (!is_present && !log.is_stopped).then_some(GapKind::Crash),
+                Some(log) if is_present || log.is_stopped => None,
+                Some(_) if self.exported.contains(&member) => Some(GapKind::Incomplete),
+                Some(_) => Some(GapKind::Crash),
             };
             let added = self.of_members.iter().filter(|(of, _)| *of == member).map(|(_, kind)| *kind);
             self.gaps.extend(added.chain(kind).map(|kind| Gap::new(kind, Some(member), left)));
@@ -288,6 +321,35 @@ mod tests {
         assert_eq!(gaps(1, &[&[Record::new(MEMBER_STOP), record(MEMBER_START)]]), [(OlderRelease, Some(21))]);
         assert_eq!(gaps(1, &[&[Record::new(MEMBER_START)]]), [(OlderRelease, None)]);
         assert_eq!(gaps(1, &[]), [(Unavailable, None)]);
+    }
+
+    #[test]
+    fn records_between_an_old_copy_and_a_new_one_are_a_gap() {
+        let deleted = |numbers: &[u64]| {
+            let mut search = GapSearch::default();
+            for &seq in numbers {
+                let share_prev = (seq > 1).then(|| sha256_hex((seq - 1).to_string().as_bytes()));
+                let record =
+                    Record { seq, time_ms: 10 * seq, share: Some("ca".into()), share_prev, ..record("sign") };
+                search.link(MemberId(1), &record, seq.to_string().as_bytes());
+                search.add(MemberId(1), &record);
+            }
+            let gaps = search.finish(ClusterEpoch(1), &[MemberId(1)]);
+            Vec::from_iter(gaps.into_iter().map(|gap| (gap.kind, gap.share, gap.until_ms)))
+        };
+        assert_eq!(deleted(&[1, 2, 3]), []);
+        assert_eq!(deleted(&[1, 2, 5, 6]), [(Deleted, Some("ca".into()), Some(51))]);
+    }
+
+    #[test]
+    fn only_a_trusted_record_of_another_member_says_when_one_has_left() {
+        let list = record(MEMBER_LIST).with("epoch", 1).with("members", "m1").with("next_member", "m3");
+        let mut search = GapSearch::default();
+        search.add(MemberId(2), &list);
+        search.add_doubtful(MemberId(1), &list);
+        assert_eq!(search.left(MemberId(2)), None);
+        search.add(MemberId(1), &list);
+        assert_eq!(search.left(MemberId(2)), Some(1));
     }
 
     #[test]

@@ -19,6 +19,8 @@ pub struct Line {
     pub bytes: Vec<u8>,
     /// None if it is not a record.
     pub record: Option<Record>,
+    /// The position of the first of the [merged copies](merge_copies) that has it.
+    pub copy: usize,
 }
 
 /// [`LogFiles::lines`] of the log in a directory.
@@ -57,7 +59,8 @@ pub fn merge_copies<L: Iterator<Item = io::Result<Line>>>(
     copies: Vec<L>,
 ) -> impl Iterator<Item = io::Result<Line>> {
     let mut last = Vec::new();
-    merge(copies, |record| record.seq).map(|(_, line)| line).filter(move |line| {
+    let lines = merge(copies, |record| record.seq).map(|(copy, line)| line.map(|line| Line { copy, ..line }));
+    lines.filter(move |line| {
         let Ok(line) = line else { return true };
         let is_new = line.bytes != last;
         last.clone_from(&line.bytes);
@@ -85,7 +88,7 @@ fn lines_of(content: io::Result<FileContent>) -> impl Iterator<Item = io::Result
         Ok(content) => content.lines().map(|line| Ok(line.to_vec())).collect(),
         Err(error) => vec![Err(error)],
     };
-    lines.into_iter().map(|line| line.map(|bytes| Line { record: Record::parse(&bytes), bytes }))
+    lines.into_iter().map(|line| line.map(|bytes| Line { record: Record::parse(&bytes), bytes, copy: 0 }))
 }
 
 fn record_of(line: &io::Result<Line>) -> Option<&Record> {

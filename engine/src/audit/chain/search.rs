@@ -1,7 +1,7 @@
 //! What the records show about a signature and its key. `audit find` searches the logs itself. For an operator that is
 //! limited to partitions, the members do, and send an [`Excerpt`].
 
-use crate::audit::recording::origins::{ADOPT, is_export, is_import};
+use crate::audit::recording::origins::{ADOPT, FINGERPRINTS, is_export, is_import};
 use crate::audit::{Gap, GapKind, KeyInUse, Outcome, Record, share};
 use keyraft_core::domain::{MemberId, ObjectId};
 use keyraft_core::limits;
@@ -129,7 +129,10 @@ impl Search {
         // The first key of these two is the one that unwraps, and the one that is wrapped.
         let is_imported = match record.action.as_str() {
             "unwrap" => record.objects.get(1) == Some(&key),
-            _ => is_first || is_named,
+            _ => {
+                let listed = record.details.get(FINGERPRINTS).zip(self.fingerprint.as_deref());
+                is_first || is_named || listed.is_some_and(|(all, own)| all.contains(own))
+            }
         };
         let is_exported = is_first || is_named && record.action != "wrap";
         // An adoption names its key only by the label.
@@ -174,6 +177,8 @@ impl Search {
         let own = crate::audit::recording::uses::share_of(partition);
         gaps.iter_mut().for_each(|gap| _ = gap.share.take_if(|share| *share != own));
         let mut evidence = std::mem::take(&mut self.evidence);
+        // Keys are adopted into the partition `default`, and an operator can give its own key any label.
+        evidence.unnamed_import_ms.take_if(|_| partition.is_some());
         evidence.similar.retain(|record| self.is_of_key(record));
         for record in evidence.found.iter_mut().map(|(_, record)| record).chain(&mut evidence.similar) {
             let whole = std::mem::take(record);
@@ -232,6 +237,7 @@ mod tests {
             (adoption, true),
             (record("key copy import", &[7, 8], None), false),
             (record("backup restore", &[7], Some("key")), false),
+            (record("backup restore", &[3, 4], Some("other")).with(FINGERPRINTS, "key other"), false),
         ] {
             for import in [import.clone(), import.with("imported", true)] {
                 let records = [Record::new("login"), import, record("sign", &[7], Some("key"))];

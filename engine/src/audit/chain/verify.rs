@@ -53,7 +53,10 @@ impl Holders {
         for (holder, answer) in self.answers.iter().filter(|(holder, _)| *holder != self.of) {
             match answer {
                 Ok(HeldAuditHeads { latest: Some(latest), abandoned }) => {
-                    held_by.push((*holder, latest.seq));
+                    // A head says nothing about a chain that begins after it.
+                    if result.first.is_none_or(|first| first <= latest.seq) {
+                        held_by.push((*holder, latest.seq));
+                    }
                     result.problems.extend(abandoned.iter().map(|head| {
                         format!(
                             "the log was cut or edited after {holder} had received record {}, and then continued",

@@ -4,8 +4,11 @@
 use crate::audit::{AuditLog, Outcome, Record};
 use keyraft_core::domain::{AttributeRecord, AttributeType, ObjectClass};
 use keyraft_protocol::{AdoptionOutcome, Answer, KeyAdoptionAnswer, KeyRef, SlotAnswer};
+use std::collections::BTreeSet;
 
 const IMPORTED: &str = "imported";
+/// A record has only the fingerprint of its first object, and a key can get another id later.
+pub(crate) const FINGERPRINTS: &str = "fingerprints";
 pub(crate) const ADOPT: &str = "key adopt";
 /// The objects of these actions keep the attributes that say that they were generated in a token.
 const TRANSFERS: [&str; 2] = ["key copy import", "backup restore"];
@@ -32,6 +35,12 @@ impl AuditLog {
                     && matches!(row.outcome, AdoptionOutcome::Adopted | AdoptionOutcome::MemberOnly(_))
             }
             _ if TRANSFERS.contains(&record.action.as_str()) => {
+                let all = BTreeSet::from_iter(
+                    record.objects.iter().filter_map(|object| self.fingerprints.get(*object)),
+                );
+                if all.len() > 1 {
+                    record.set(FINGERPRINTS, Vec::from_iter(all).join(" "));
+                }
                 record.details.get("from_group") != Some(&self.names.0)
                     && self.cx.state.read(|state| {
                         // This member may not have applied the creation yet.

@@ -25,7 +25,7 @@ impl AuditLog {
             R::Files(holder) | R::Read(holder, ..) | R::Former(holder) => *holder,
             R::FormerFiles(holder, _) | R::FormerRead(holder, ..) => *holder,
             R::Search(search) => self.check_searched_key(search).await.map(|()| search.holder)?,
-            R::SudoUser(_) | R::RecordedUses(..) | R::HandOver(_) | R::Close => self.cx.me,
+            R::SudoUser(_) | R::RecordedUses(..) | R::HandOver(_) | R::Close | R::Taken => self.cx.me,
         };
         let result = match request {
             request if holder != self.cx.me => self.ask(holder, request).await,
@@ -43,6 +43,11 @@ impl AuditLog {
                 let is_written = self.write_waiting_records().await;
                 blocking(move || list(&dir, is_written)).await
             }
+            R::Close if self.cx.leads() => Err(io::Error::other("the primary does not leave")),
+            R::Taken => {
+                self.status.write().is_taken = true;
+                Ok(AuditAnswer::HandedOver)
+            }
             R::Close => {
                 let is_written = self.close_for_removal().await;
                 blocking(move || list(&dir, is_written)).await
@@ -58,7 +63,9 @@ impl AuditLog {
                     .consensus
                     .check_leader()
                     .map_err(|error| crate::context::consensus_failure(&error))?;
-                self.prepare_hand_over(member).await
+                // What was copied until then stays.
+                let step = tokio::time::timeout(limits::AUDIT_FETCH_WAIT * 2, self.prepare_hand_over(member));
+                step.await.unwrap_or(Ok(AuditAnswer::Unfinished))
             }
             R::Search(search) => self.search(&search).await,
         };

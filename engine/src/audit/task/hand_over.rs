@@ -9,7 +9,7 @@
 use super::fetch::{blocking, unexpected};
 use crate::audit::chain::former;
 use crate::audit::recording::callers::{MEMBER_LEAVE, MEMBER_STAY};
-use crate::audit::{AuditLog, Record};
+use crate::audit::{AuditLog, Holders, Record};
 use crate::timer::next_tick;
 use futures::future::join_all;
 use keyraft_core::domain::{Feature, MemberId};
@@ -58,6 +58,7 @@ pub(super) fn with_files(sizes: BTreeMap<MemberId, u64>) -> Vec<MemberId> {
 impl AuditLog {
     /// False if some records cannot be written.
     pub(super) async fn close_for_removal(&self) -> bool {
+        self.status.write().is_taken = false;
         self.status.write().leaving_since = Some(self.cx.clock.now());
         self.record_own(Record::new(MEMBER_LEAVE));
         let is_written = self.write_waiting_records().await;
@@ -113,6 +114,7 @@ impl AuditLog {
                 return Err(io::ErrorKind::TimedOut.into());
             }
             *self.former.closed.lock() = Some((member, begun));
+            self.ask(member, AuditRequest::Taken).await?;
             self.inherit(vec![member], until).await.into_iter().try_for_each(|(_, result)| result.map(drop))
         };
         let result: io::Result<()> =
@@ -130,6 +132,8 @@ impl AuditLog {
             self.finish_copy(member, member)
                 .await
                 .unwrap_or_else(|error| self.report_not_copied(member, &error));
+        } else {
+            self.report_not_copied(member, &io::Error::other("the member was not removed in time"));
         }
         self.former.closed.lock().take_if(|closed| *closed == (member, since));
     }
@@ -169,7 +173,8 @@ impl AuditLog {
         let heads = heads.into_iter().rev().filter(|(of, _)| self.has_removed(*of));
         let heads = heads.take(AUDIT_FORMER_LOGS_MAX).collect();
         let logs = with_files(self.former_sizes().await?);
-        Ok(AuditAnswer::Former(FormerAuditLogs { logs, heads, is_settled }))
+        let is_taken = self.is_leaving() && self.status.read().is_taken;
+        Ok(AuditAnswer::Former(FormerAuditLogs { logs, heads, is_settled, is_taken }))
     }
 
     /// Asks each other member once after each change of the members, so that an idle group sends next to nothing.
@@ -261,9 +266,23 @@ impl AuditLog {
             if !copied.inspect_err(|error| self.report_not_copied(of, error))? {
                 return Ok(false);
             }
-            self.finish_copy(of, holder).await?;
+            match self.find_change(of, holder).await? {
+                Some(why) => {
+                    self.report_not_copied(of, &io::Error::other(format!("the copy of {holder}: {why}")))
+                }
+                None => self.finish_copy(of, holder).await?,
+            }
         }
         Ok(offer.is_settled)
+    }
+
+    /// A copy is never replaced, so a changed one must not take the place of another holder's.
+    async fn find_change(&self, of: MemberId, holder: MemberId) -> io::Result<Option<String>> {
+        let held = self.with_head_file(move |file| file.get(of)).await.map_err(io::Error::other)?;
+        let heads = Holders { of, answers: vec![(self.cx.me, Ok(held))] }.ends();
+        let copy = former::unfinished(&self.dir, of, holder);
+        let result = blocking(move || crate::audit::verify(&copy, &heads)).await?;
+        Ok(result.problems.into_iter().next())
     }
 
     async fn finish_copy(&self, of: MemberId, source: MemberId) -> io::Result<()> {

@@ -445,6 +445,8 @@ pub(crate) struct WriteStatus {
     pub is_closed: bool,
     /// When it has ended its log for the primary, which is about to remove it.
     pub leaving_since: Option<Instant>,
+    /// True if the primary has then copied the whole log.
+    pub is_taken: bool,
     /// The positions of the records that requests wait for. Empty while there is a problem.
     waiting: Vec<(u64, oneshot::Sender<()>)>,
 }

@@ -5,7 +5,7 @@ use crate::audit::chain::former;
 use crate::audit::recording::callers::MEMBER_LIST;
 use crate::audit::{AuditLog, Excerpt, GapKind, GapSearch, Holders, LogFiles, Record, Search};
 use crate::blocking::{BlockingTask, spawn_blocking};
-use keyraft_core::domain::{ClusterEpoch, MemberId, ObjectId, PartitionId};
+use keyraft_core::domain::{ClusterEpoch, MemberId, ObjectClass, ObjectId, PartitionId};
 use keyraft_protocol::{ApiError, ApiResult, AuditAnswer, AuditSearch, FailureKind};
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -31,15 +31,20 @@ pub(crate) struct Searches {
 }
 
 impl AuditLog {
-    /// The policy has only checked the partition.
+    /// The policy has only checked the partition. Anybody can import the public key of another partition's key, which has
+    /// the same fingerprint.
     pub(super) async fn check_searched_key(&self, search: &AuditSearch) -> ApiResult<()> {
         self.quorum.wait_read_index_with_retry().await?;
-        let AuditSearch { partition, key, .. } = *search;
-        let has_key = self.cx.state.read(|state| {
-            state.content_in(partition, key).is_some() || state.deleted().kept_in(partition, key).is_ok()
-        });
-        let refusal = || ApiError::new(FailureKind::Refused, format!("the partition has no object {key}"));
-        has_key.then_some(()).ok_or_else(refusal)
+        let text = format!("the partition has no private or secret key {}", search.key);
+        let class = self.searched_class(search).filter(|class| class.is_resident());
+        class.map(drop).ok_or_else(|| ApiError::new(FailureKind::Refused, text))
+    }
+
+    fn searched_class(&self, &AuditSearch { partition, key, .. }: &AuditSearch) -> Option<ObjectClass> {
+        self.cx.state.read(|state| match state.content_in(partition, key) {
+            Some(_) => state.object(key).map(|row| row.class),
+            None => state.deleted().kept_in(partition, key).ok().map(|row| row.class),
+        })
     }
 
     pub(super) async fn search(&self, request: &AuditSearch) -> io::Result<AuditAnswer> {
@@ -80,7 +85,8 @@ impl AuditLog {
         search.label = self.index.entry(key).map(|entry| entry.label.to_string());
         let (dir, partition) = (self.dir.clone(), self.shown_partition(request.partition));
         let (epoch, members) = (self.cx.epoch, self.cx.members().into_iter().collect());
-        Ok(Job { dir, log, first, holders, is_written, search, partition, epoch, members })
+        let is_private = self.searched_class(request) == Some(ObjectClass::PrivateKey);
+        Ok(Job { dir, log, first, holders, is_written, is_private, search, partition, epoch, members })
     }
 }
 
@@ -92,6 +98,8 @@ struct Job {
     first: Option<u64>,
     holders: Holders,
     is_written: bool,
+    /// False for a secret key. No gap changes the answer about a MAC, and without a fingerprint all keys would count.
+    is_private: bool,
     search: Search,
     partition: Option<String>,
     epoch: ClusterEpoch,
@@ -132,6 +140,7 @@ impl Job {
         let mut gaps = gaps.finish(self.epoch, &self.members);
         gaps.retain(|gap| gap.member == Some(of));
         self.search.select_gaps(&mut gaps);
+        gaps.retain(|gap| self.is_private || gap.share.is_none());
         gaps.sort_by_key(|gap| Reverse(gap.until_ms.unwrap_or(u64::MAX)));
         gaps.truncate(AUDIT_EXCERPT_ROWS_MAX);
         Ok(Excerpt {

@@ -403,7 +403,8 @@ async fn member_searches_only_for_keys_of_a_limited_operators_partitions() {
         )
     };
     assert_eq!(refusal(search(PartitionId::DEFAULT, keys[0])), None);
-    for key in [keys[1], ObjectId(99)] {
+    // The public key follows its private key.
+    for key in [keys[1], ObjectId(keys[0].0 + 1), ObjectId(99)] {
         assert_eq!(refusal(search(PartitionId::DEFAULT, key)), Some(FailureKind::Refused));
     }
     for request in [
@@ -413,6 +414,7 @@ async fn member_searches_only_for_keys_of_a_limited_operators_partitions() {
         AuditRequest::FormerFiles(holder, holder),
         AuditRequest::HandOver(holder),
         AuditRequest::Close,
+        AuditRequest::Taken,
     ] {
         assert_eq!(refusal(request), Some(FailureKind::Forbidden));
     }

@@ -68,11 +68,12 @@ pub(super) async fn begin(client: Requests<'_>) -> Result<(GroupStatus, Findings
 }
 
 impl Sources {
-    /// Passes the records of all members to `visit`, ordered by time, each once and with its line.
+    /// Passes the records of all members to `visit`, ordered by time, each once and with its line. The flag is false for a
+    /// record that only a copy has, and that no member confirms.
     pub(super) async fn read(
         &self,
         client: Requests<'_>,
-        mut visit: impl FnMut(MemberId, &Record, &[u8]) -> Result<()>,
+        mut visit: impl FnMut(MemberId, &Record, &[u8], bool) -> Result<()>,
     ) -> Result<Findings> {
         let (group, found) = begin(client).await?;
         let mut all =
@@ -81,7 +82,7 @@ impl Sources {
         let Collection { mut found, files, mut search, .. } = all;
         // The positions of the copies of each log.
         let mut copies = BTreeMap::<_, Vec<usize>>::new();
-        for (position, log) in found.logs.iter().enumerate() {
+        for (position, log) in found.logs.iter().enumerate().filter(|(_, log)| !log.is_unread) {
             copies.entry((log.member, log.is_replaced.then_some(position))).or_default().push(position);
         }
         let copies = Vec::from_iter(copies.into_values());
@@ -95,7 +96,7 @@ impl Sources {
             let (copies, before) = (&copies[position], std::mem::replace(&mut numbers[position], record.seq));
             let is_intact = copies.iter().all(|at| found.logs[*at].result.problems.is_empty());
             // The copies that the caller has named come last.
-            let Log { member, result, is_replaced, .. } = &mut found.logs[copies[copies.len() - 1]];
+            let Log { member, result, .. } = &mut found.logs[copies[copies.len() - 1]];
             let is_foreign =
                 record.member != member.to_string() || record.group.as_ref().is_some_and(|of| *of != id);
             if is_foreign && is_intact {
@@ -103,23 +104,19 @@ impl Sources {
             } else if record.seq == before && is_intact {
                 result.problems.push(format!("record {before} is another one in another copy of this log"));
             }
-            let follows_other_copy = before > 0 && before.saturating_add(1) < record.seq && {
-                let mut firsts = copies.iter().map(|at| files[*at].first());
-                let has_begun = firsts.clone().flatten().any(|first| first <= before);
-                has_begun && firsts.any(|first| first == Some(record.seq))
-            };
-            if follows_other_copy {
-                found.gaps.push(Gap::new(
-                    GapKind::Deleted,
-                    Some(*member),
-                    Some(record.time_ms.saturating_add(1)),
-                ));
-            }
+            let log = &found.logs[copies[line.copy]];
+            let is_confirmed = record.seq <= log.confirmed_to;
             // The gap of the epoch covers all that such a log lacks.
-            if !*is_replaced {
-                search.add(*member, &record);
+            if !log.is_replaced {
+                if copies.len() > 1 {
+                    search.link(log.member, &record, &line.bytes);
+                }
+                match is_confirmed && log.result.problems.is_empty() {
+                    true => search.add(log.member, &record),
+                    false => search.add_doubtful(log.member, &record),
+                }
             }
-            visit(*member, &record, &line.bytes)?;
+            visit(log.member, &record, &line.bytes, is_confirmed)?;
         }
         found.add_gaps(search, &group, self.since.unwrap_or(0));
         Ok(found)
@@ -187,6 +184,24 @@ impl Given {
         let mut log = verify(self.member, self.place.clone(), &self.files, &heads, holders)?;
         log.held_by.retain(|(_, seq)| self.last.is_none_or(|last| *seq <= last));
         log.is_confirmed = !log.held_by.is_empty();
+        log.confirmed_to = log.held_by.iter().map(|(_, seq)| *seq).max().unwrap_or(0);
+        let (first, last) = (log.result.first.unwrap_or(u64::MAX), log.result.last);
+        for own in found.logs.iter().filter(|own| {
+            holders.is_some() && own.member == self.member && !own.place.is_copy() && !own.is_unread
+        }) {
+            // The lines that both have are compared when they are merged.
+            let common = last.min(own.result.last).min(own.confirmed_to);
+            if first.max(own.result.first.unwrap_or(u64::MAX)) <= common {
+                (log.is_confirmed, log.confirmed_to) =
+                    (log.is_confirmed || own.is_confirmed, log.confirmed_to.max(common));
+            }
+            if own.place == Place::Author && self.last.is_some_and(|last| last > own.result.last) {
+                log.result.problems.push(format!(
+                    "it has record {last}, but its member's log ends with {}",
+                    own.result.last
+                ));
+            }
+        }
         if self.may_be_garbled && !log.result.problems.is_empty() {
             found.remarks.push(format!(
                 "the export of {} was converted when it was saved, as PowerShell does. That changes characters beyond \
@@ -210,6 +225,9 @@ fn verify(
     let mut log = Log::new(member, place, result?);
     log.held_by = holders.map(|holders| holders.add_to(&mut log.result)).unwrap_or_default();
     log.is_confirmed = !log.held_by.is_empty();
+    if log.is_confirmed || log.place == Place::Author {
+        log.confirmed_to = u64::MAX;
+    }
     Ok(log)
 }
 
@@ -248,11 +266,7 @@ impl Collection<'_> {
         }
         let mut of_earlier_epoch = BTreeSet::new();
         for copy in copies {
-            let is_earlier =
-                self.group.epoch.0 > 1 && last_epoch(&copy.files).is_some_and(|last| last < self.group.epoch);
-            // A restored member has the id of an earlier one, but a new log. So the heads do not fit the earlier one's log.
-            let is_replaced =
-                is_earlier && (members.contains(&copy.member) || kept_by.contains_key(&copy.member));
+            let (is_earlier, is_replaced) = self.compare_epochs(&copy, members.contains(&copy.member));
             of_earlier_epoch.extend((is_earlier && !is_replaced).then_some(copy.member));
             let log = copy.verify(heads.get(&copy.member).filter(|_| !is_replaced), &mut self.found)?;
             self.add(Log { is_replaced, ..log }, copy.files);
@@ -260,16 +274,46 @@ impl Collection<'_> {
         for (member, holders) in heads {
             let logs = || self.found.logs.iter().filter(|log| log.member == member && !log.is_replaced);
             let Some(last) = logs().map(|log| log.result.last).max() else { continue };
-            let is_behind = !members.contains(&member)
-                && logs().all(|log| matches!(log.place, Place::Export(_)))
-                && holders.heads().iter().any(|(_, head)| head.seq > last);
+            let is_former = !members.contains(&member);
+            let is_exported = is_former && logs().all(|log| matches!(log.place, Place::Export(_)));
+            let is_behind = is_exported && holders.heads().iter().any(|(_, head)| head.seq > last);
+            // Heads that lie before a log's chain confirm nothing.
+            let lacks_heads = is_former && !is_behind && logs().all(|log| !log.is_confirmed);
+            let unconfirmed = holders.gap().or(lacks_heads.then_some(GapKind::Unverifiable));
             // An earlier epoch has a gap of its own.
-            let unconfirmed = holders.gap().filter(|_| !of_earlier_epoch.contains(&member));
+            let unconfirmed = unconfirmed.filter(|_| !of_earlier_epoch.contains(&member));
+            if is_exported {
+                self.search.note_exported(member);
+            }
             for kind in unconfirmed.into_iter().chain(is_behind.then_some(GapKind::Incomplete)) {
                 self.search.add_gap(member, kind);
             }
         }
         Ok(())
+    }
+
+    /// Whether a copy is of an earlier epoch, and whether its member has another log now. A restored member has the id of an
+    /// earlier one, but a new log, which the heads are about. The survivor of a forced quorum continues its log.
+    fn compare_epochs(&self, copy: &Given, is_present: bool) -> (bool, bool) {
+        if self.group.epoch.0 == 1 {
+            return (false, false);
+        }
+        let last = epochs(&copy.files).max();
+        let is_earlier = last.is_some_and(|last| last < self.group.epoch);
+        let mut logs = self.found.logs.iter().zip(&self.files);
+        let own = logs.find(|(log, files)| {
+            log.member == copy.member && !log.place.is_copy() && files.first().is_some()
+        });
+        let begin = |files: &LogFiles| records(files).next().map(|record| (record.seq, record.time_ms));
+        let is_replaced = match (own, last) {
+            (None, _) => is_earlier && is_present,
+            (Some((_, own)), Some(last)) => is_earlier && epochs(own).next().is_none_or(|first| first > last),
+            // An export with --since may name no epoch.
+            (Some((_, own)), None) => {
+                matches!((begin(own), begin(&copy.files)), (Some((1, began)), Some((_, time))) if time < began)
+            }
+        };
+        (is_earlier, is_replaced)
     }
 
     fn add(&mut self, log: Log, files: LogFiles) {
@@ -309,7 +353,7 @@ impl Collection<'_> {
 
     /// Verifies every copy of a former member's log. Only one intact copy is read, and each changed one is reported.
     async fn add_former(&mut self, holders: &Holders, kept_by: &[MemberId]) -> Result<()> {
-        let (of, mut has_intact) = (holders.of, false);
+        let (of, mut has_intact, mut changed) = (holders.of, false, Vec::new());
         for &holder in kept_by {
             let fetched = Download::new(self.client, holder, of)?.run().await;
             let Some((files, _)) = self.found.unless_unavailable(holder, fetched)? else {
@@ -317,18 +361,26 @@ impl Collection<'_> {
                 continue;
             };
             let log = verify(of, Place::Holder(holder), &files, &holders.ends(), Some(holders))?;
-            if !log.result.problems.is_empty() || !std::mem::replace(&mut has_intact, true) {
+            if !log.result.problems.is_empty() {
+                changed.push((log, files));
+            } else if !std::mem::replace(&mut has_intact, true) {
                 self.add(log, files);
             }
+        }
+        for (log, files) in changed {
+            self.add(
+                Log { is_unread: has_intact, ..log },
+                if has_intact { LogFiles::default() } else { files },
+            );
         }
         Ok(())
     }
 }
 
-fn last_epoch(files: &LogFiles) -> Option<ClusterEpoch> {
-    files
-        .lines(0)
-        .filter_map(|line| line.ok()?.record?.details.get("epoch")?.parse().ok())
-        .max()
-        .map(ClusterEpoch)
+fn records(files: &LogFiles) -> impl Iterator<Item = Record> {
+    files.lines(0).filter_map(|line| line.ok()?.record)
+}
+
+fn epochs(files: &LogFiles) -> impl Iterator<Item = ClusterEpoch> {
+    records(files).filter_map(|record| record.details.get("epoch")?.parse().ok().map(ClusterEpoch))
 }

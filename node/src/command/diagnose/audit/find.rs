@@ -60,7 +60,8 @@ impl AuditFind {
             search.key = Some(row.object);
             key = Some(row);
         }
-        let mut logs = self.search_logs(client, global, &mut search).await?;
+        let is_limited = global.operator.is_some() && limited::is_limited(client).await;
+        let (mut logs, is_confirmed) = self.search_logs(client, is_limited, &mut search).await?;
         let since = self.sources.since.unwrap_or(0);
         logs.keep_gaps_after(since);
         search.evidence.found.retain(|(member, _)| logs.is_intact(*member));
@@ -73,7 +74,11 @@ impl AuditFind {
             );
         }
         let is_signature = signed.is_signature_of(key.and_then(|row| row.algorithm));
-        let (verdict, sentence, problem) = self.judge(&search, &logs, is_signature);
+        let (verdict, mut sentence, problem) = self.judge(&search, &logs, is_signature, is_limited);
+        if !search.evidence.found.is_empty() && !is_confirmed {
+            sentence += ", if the copy of its log is genuine";
+            logs.remarks.push("only a copy has this record, and no member confirms it".into());
+        }
         let mut records = search.evidence.similar;
         if !search.evidence.found.is_empty() {
             records = search.evidence.found.into_iter().map(|(_, record)| record).collect();
@@ -84,13 +89,14 @@ impl AuditFind {
         with_problem(view.with(FindingFields::new(&logs)), problem, global.json)
     }
 
+    /// The flag is false if no member confirms a matching record.
     async fn search_logs(
         &self,
         client: Requests<'_>,
-        global: &Global,
+        is_limited: bool,
         search: &mut Search,
-    ) -> Result<Findings> {
-        if global.operator.is_some() && limited::is_limited(client).await {
+    ) -> Result<(Findings, bool)> {
+        if is_limited {
             let Some(key) = search.key.filter(|_| self.sources.copy.is_empty()) else {
                 return Err(CommandError::refused(
                     "a limited operator may only ask the members about a key of its own partitions",
@@ -98,15 +104,19 @@ impl AuditFind {
                 ));
             };
             let client = client.in_partition(&self.partition()).await?;
-            return limited::search_at_members(client, key, search, self.sources.since.unwrap_or(0)).await;
+            let since = self.sources.since.unwrap_or(0);
+            return Ok((limited::search_at_members(client, key, search, since).await?, true));
         }
-        let add = |member, record: &Record, _: &[u8]| {
+        let mut has_confirmed = false;
+        let add = |member, record: &Record, _: &[u8], is_confirmed: bool| {
+            let before = search.evidence.found.len();
             search.add(member, record);
+            has_confirmed |= is_confirmed && search.evidence.found.len() > before;
             Ok(())
         };
         let mut logs = self.sources.read(client, add).await?;
         search.select_gaps(&mut logs.gaps);
-        Ok(logs)
+        Ok((logs, has_confirmed))
     }
 
     fn partition(&self) -> Name {
@@ -156,6 +166,7 @@ impl AuditFind {
         search: &Search,
         logs: &Findings,
         is_signature: bool,
+        is_limited: bool,
     ) -> (Verdict, String, Option<CommandError>) {
         let Evidence { found, similar, .. } = &search.evidence;
         let has_signature = |record: &Record| search.has_signature(record);
@@ -169,7 +180,13 @@ impl AuditFind {
         } else if !logs.problems().is_empty() {
             (
                 "an audit log was changed",
-                "let an operator of the whole group run 'keyraft audit verify --all'",
+                match (is_limited, self.sources.copy.is_empty()) {
+                    (true, _) => "let an operator of the whole group run 'keyraft audit verify --all'",
+                    (false, true) => {
+                        "keep the log that the errors name as evidence: see docs/security/audit-log.md"
+                    }
+                    (false, false) => "if the errors only name a copy, use another one, or omit it",
+                },
             )
         } else if similar.iter().any(|record| has_signature(record) && !search.is_of_key(record)) {
             (
@@ -197,8 +214,15 @@ impl AuditFind {
             match self.key {
                 Some(_) => (
                     "the group has not made this signature, but the key was imported, and may have made it before",
-                    "look in the records of the system that had the key. If the signature cannot be older than the \
-                     import, add --since",
+                    match (self.sources.since, logs.gaps[0].until_ms) {
+                        (None, Some(_)) => {
+                            "look in the records of the system that had the key. If the signature cannot be older than \
+                             the import, add --since"
+                        }
+                        _ => {
+                            "the signature may be older than the import: look in the records of the system that had the key"
+                        }
+                    },
                 ),
                 None => (
                     "no record matches, but the group has imported a key, which may have made this signature before",
@@ -208,7 +232,14 @@ impl AuditFind {
         } else if !logs.gaps.is_empty() {
             (
                 "no record matches, but the logs have gaps",
-                "--key and --since leave out the gaps that do not matter, and --copy adds an export or a former member's log",
+                match is_limited {
+                    true => {
+                        "--since leaves out older gaps, and an operator of the whole group can add other logs"
+                    }
+                    false => {
+                        "--key and --since leave out the gaps that do not matter, and --copy adds an export or a former member's log"
+                    }
+                },
             )
         } else {
             let key =

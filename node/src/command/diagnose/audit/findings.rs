@@ -20,6 +20,13 @@ pub(super) enum Place {
     Export(PathBuf),
 }
 
+impl Place {
+    /// True for what the caller has named with `--copy`.
+    pub fn is_copy(&self) -> bool {
+        matches!(self, Self::Directory(_) | Self::Export(_))
+    }
+}
+
 /// One copy of a member's log.
 pub(super) struct Log {
     pub member: MemberId,
@@ -28,6 +35,10 @@ pub(super) struct Log {
     pub held_by: Vec<(MemberId, u64)>,
     /// True if another member holds the hash of one of its records.
     pub is_confirmed: bool,
+    /// The last record that a member has, or confirms with a head.
+    pub confirmed_to: u64,
+    /// True for a changed copy of a log of which the group also keeps an intact one.
+    pub is_unread: bool,
     /// True for the log that a member with this id wrote before the group was restored.
     pub is_replaced: bool,
     /// True if the group keeps it for a member that had left before `--since`. Its errors would otherwise last for ever.
@@ -37,7 +48,17 @@ pub(super) struct Log {
 impl Log {
     pub fn new(member: MemberId, place: Place, result: Verification) -> Self {
         let held_by = Vec::new();
-        Self { member, place, result, held_by, is_confirmed: false, is_replaced: false, is_past: false }
+        Self {
+            member,
+            place,
+            result,
+            held_by,
+            is_confirmed: false,
+            confirmed_to: 0,
+            is_unread: false,
+            is_replaced: false,
+            is_past: false,
+        }
     }
 
     fn name(&self) -> String {
@@ -95,7 +116,7 @@ impl Findings {
     }
 
     pub fn is_intact(&self, member: MemberId) -> bool {
-        self.logs.iter().all(|log| log.member != member || log.result.problems.is_empty())
+        self.logs.iter().all(|log| log.member != member || log.is_unread || log.result.problems.is_empty())
     }
 
     /// The lines about errors and gaps.
@@ -111,15 +132,7 @@ impl Findings {
     }
 
     fn notes(&self) -> Vec<String> {
-        // A copy that has a record in common with a confirmed one is confirmed up to there.
-        let is_confirmed = |log: &Log| {
-            let mut copies =
-                self.logs.iter().filter(|other| other.member == log.member && other.is_confirmed);
-            log.is_confirmed
-                || !log.is_replaced
-                    && copies.any(|other| other.result.first.is_some_and(|first| first <= log.result.last))
-        };
-        let unconfirmed = self.logs.iter().filter(|log| !is_confirmed(log)).map(|log| {
+        let unconfirmed = self.logs.iter().filter(|log| !log.is_confirmed).map(|log| {
             format!("no other member confirms the log of {}, so a cut end goes unnoticed", log.name())
         });
         let past = self.logs.iter().filter(|log| log.is_past && !log.result.problems.is_empty());

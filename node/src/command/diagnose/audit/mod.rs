@@ -134,7 +134,7 @@ impl Action for AuditCommand {
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         match self {
             Self::Verify(options) if options.all => {
-                let (view, problem) = options.sources.read(client, |_, _, _| Ok(())).await?.report();
+                let (view, problem) = options.sources.read(client, |_, _, _, _| Ok(())).await?.report();
                 with_problem(view, problem, global.json)
             }
             Self::Verify(options) => verify(client, global, options).await,
@@ -179,7 +179,7 @@ async fn export_all(client: Requests<'_>, global: &Global, options: &AuditExport
     let (mut out, since) = (Printer::new(options.format), options.sources.since.unwrap_or(0));
     // A clock that was set back must not leave a hole in a chain.
     let mut last_printed = BTreeMap::new();
-    let print = |member, record: &Record, line: &[u8]| {
+    let print = |member, record: &Record, line: &[u8], _| {
         if record.time_ms < since && last_printed.get(&member).is_none_or(|last| *last >= record.seq) {
             return Ok(());
         }
