@@ -5,7 +5,7 @@ use super::operator::{Check, Checked, Life, request_of};
 use super::site::block_on;
 use super::state::{Change, State};
 use super::view::View;
-use keyraft_core::domain::{ApprovalId, Feature};
+use keyraft_core::domain::{ApprovalId, ClusterEpoch, Feature};
 use keyraft_engine::transport::pki;
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::typed;
@@ -21,10 +21,25 @@ impl Life<'_> {
             return Ok(());
         }
         self.add_approvers(at);
+        if is_set && self.confirmed[&at].status.epoch > ClusterEpoch(1) && !self.replace_approvers(at) {
+            return Ok(());
+        }
         let partition = (scope != "group").then(|| scope.to_string());
         let option = partition.as_ref().map(|name| format!("--partition {name}")).unwrap_or_default();
         let verb = if is_set { "set --required 2 --approvers ann,bob,eve" } else { "reset" };
         self.change(at, &format!("approval {verb} {option}"), &Change::SetRule(partition, is_set))
+    }
+
+    /// A restored group refuses a rule whose approvers still have their old keys. True if all have new ones.
+    fn replace_approvers(&mut self, at: usize) -> bool {
+        let socket = self.site.socket(at);
+        let member = Requests::new(&socket, self.patience(3));
+        let mut is_done = true;
+        for approver in 0..NAMES.len() {
+            is_done &= block_on(self.site, self.values.approvers.replace_key(member, approver)).is_ok();
+        }
+        self.approvals.may_have_leftovers |= !is_done;
+        is_done
     }
 
     /// True if the group then lists the third one.

@@ -62,7 +62,7 @@ impl Approvers {
     }
 
     /// The recovery key alone has to be enough for this.
-    async fn replace_key(&self, member: Requests<'_>, approver: usize) -> Result<(), ApiError> {
+    pub async fn replace_key(&self, member: Requests<'_>, approver: usize) -> Result<(), ApiError> {
         let (key, name) = (new_key(), NAMES[approver].parse().expect("is a name"));
         let (objects, csr) = (member.objects()?, pki::signing_request(&key).expect("is valid"));
         self.key(approver).replace(key);

@@ -71,6 +71,11 @@ impl State {
         self.suspension.operators.get(operator) == Some(&tls)
     }
 
+    /// True until an operator of a restored group has a new folder.
+    pub(crate) fn has_key_from_before_restore(&self, operator: &Name) -> bool {
+        self.suspension.operators.get(operator).is_some_and(|tls| self.access.has_operator(operator, *tls))
+    }
+
     /// True between `operator suspend` and `operator resume`.
     pub fn is_suspended_operator(&self, name: &Name) -> bool {
         self.suspended_operators.contains(name)

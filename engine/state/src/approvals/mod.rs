@@ -386,4 +386,10 @@ pub enum ApprovalRejection {
         "without the operator '{0}', {1} would have too few approvers: first change its rule with 'keyraft approval set'"
     )]
     LastApprovers(Name, RuleScope),
+    /// Under the rule, its new folder would need its own approval.
+    #[error(
+        "the restore has ended the key of the operator '{0}', so it could not approve: first give it a new folder with \
+         'keyraft operator add {0} --replace --out FOLDER'"
+    )]
+    KeyFromBeforeRestore(Name),
 }

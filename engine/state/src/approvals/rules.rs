@@ -207,6 +207,9 @@ impl State {
             if self.operator_role(name)? == OperatorRole::BackupOnly {
                 return Err(ApprovalRejection::BackupOnly(name.clone()).into());
             }
+            if self.has_key_from_before_restore(name) {
+                return Err(ApprovalRejection::KeyFromBeforeRestore(name.clone()).into());
+            }
         }
         if !(1..=rule.operators.len()).contains(&rule.required.into())
             || rule.operators.len() > APPROVERS_MAX

@@ -348,3 +348,18 @@ fn request_that_arrives_after_its_requester_was_suspended_is_refused() {
     assert!(!it.try_begin("ann", resume, None).expect("opens").is_approved());
     it.manage(M::ResumeOperator(name("eve"))).expect_err("is not approved");
 }
+
+#[test]
+fn rule_is_refused_while_the_restore_has_ended_the_key_of_an_approver() {
+    let mut it = Fixture::new(RuleScope::Group);
+    it.state.suspend_clients();
+    it.state.suspend_approval_rules();
+    let set =
+        |it: &mut Fixture, approvers| it.manage(M::SetApprovalRule(RuleScope::Group, rule(1, approvers)));
+    let tls = Fingerprint([9; 32]);
+    it.apply(Command::AddOperator { name: name("new"), tls, is_read_only: false }).expect("adds");
+    let refusal = set(&mut it, "new ann").expect_err("ann could not approve");
+    assert!(refusal.to_string().contains("operator add ann --replace"), "{refusal}");
+    assert!(it.state.approvals().rules().active.is_empty());
+    set(&mut it, "new").expect("has a working approver");
+}
