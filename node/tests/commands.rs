@@ -228,7 +228,9 @@ fn single_member_works_from_init_to_shutdown() {
     member.expect_error("init", 4, "already contains a member's data");
     member.expect_error("join invitation", 4, "already contains a member's data");
     member.expect_error("status", 7, " serve', or specify another socket");
-    assert!(member.json("check")["errors"].as_array().is_some_and(Vec::is_empty));
+    let stopped = member.json("check");
+    assert!(stopped["errors"].as_array().is_some_and(Vec::is_empty));
+    assert!(stopped["notes"].to_string().contains("the member is not running"), "{stopped}");
 
     member.serve();
     check_group(&member);

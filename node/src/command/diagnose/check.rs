@@ -4,6 +4,7 @@ use crate::command::prelude::*;
 use crate::command::report::spinner;
 use crate::engine;
 use crate::secret::SecretSource;
+use crate::serve::deployment;
 use keyraft::operations::status::Attention;
 use keyraft_protocol::{Damage, DamagedPart, ScrubReport};
 
@@ -40,6 +41,12 @@ impl Action for Check {
         let not_deep =
             "no key was compared, because --deep needs a running member: start it, and check again";
         findings.errors.extend(self.deep.then(|| not_deep.into()));
+        if findings.errors.is_empty() && keyraft_engine::member::data_dir::load(&config.member.dir).is_ok() {
+            let start = global.invocation().start_advice(&deployment::of_stopped_member(&config));
+            findings.notes.push(format!(
+                "the member is not running, so only its files and its token were checked: {start}"
+            ));
+        }
         let notes = findings.notes.iter().map(|n| format!("note: {n}"));
         let lines: Vec<String> = findings.errors.iter().map(|e| format!("error: {e}")).chain(notes).collect();
         let fields = StoppedMember { errors: findings.errors.clone(), notes: findings.notes };

@@ -49,7 +49,6 @@ impl Action for Status {
                 view.json["keys_by_partition"][row.name.to_string()] = keys.json;
             }
         }
-        let is_in_conflict = report.facts.conflicts.contains(&report.facts.answered_by);
         let ask_another = "this member serves nothing: ask another one about the group";
         let problem = match status_exit(report.verdict) {
             Exit::Done => None,
@@ -57,7 +56,7 @@ impl Action for Status {
                 Some(CommandError::new(exit, "this member is starting", "ask again in a few seconds"))
             }
             // The others may be well.
-            Exit::Down if is_in_conflict => Some(CommandError::new(Exit::Down, ask_another, "")),
+            Exit::Down if !report.describes_group => Some(CommandError::new(Exit::Down, ask_another, "")),
             exit => Some(CommandError::new(exit, exit.meaning(), "")),
         };
         with_problem(view, problem, global.json)

@@ -128,7 +128,7 @@ const CASES: &[(Change, [&str; 4])] = &[
         [
             "suspended_rule",
             "the approval rule of the partition 'ca'",
-            "approval set --required 2 --approvers ann,bob --within 3600s --partition ca",
+            "operator list",
             "suspended_approval_rules",
         ],
     ),
@@ -175,7 +175,12 @@ const CASES: &[(Change, [&str; 4])] = &[
             (details.open_items.certificates, details.open_items.certificate_count) = (vec![root], 1);
             details.open_items.expired_count = 1;
         },
-        ["stored_certificate", "expired on", "key show id:7 --partition ca", "stored_certificates_expired"],
+        [
+            "stored_certificate",
+            "expired on",
+            "key show id:7 --partition ca --pem | openssl x509 -noout -subject -issuer -dates",
+            "stored_certificates_expired",
+        ],
     ),
     (
         |_, _, details| {
@@ -187,7 +192,7 @@ const CASES: &[(Change, [&str; 4])] = &[
         [
             "stored_certificate",
             "'ro\\u001bot' (CN=Root, object 7 of the partition 'ca') expires in 9 days",
-            "key show id:7 --partition ca",
+            "key show id:7 --partition ca --pem | openssl x509 -noout -subject -issuer -dates",
             "stored_certificates_expiring",
         ],
     ),
@@ -303,4 +308,13 @@ fn scrub_and_rotation_from_the_future_are_not_called_recent() {
 fn member_that_cannot_list_open_items_is_named() {
     let notes = assessed(|_, _, details| details.lacks_open_items = true).notes;
     assert!(notes[0].starts_with("the release of m1 lists neither open requests"), "{notes:?}");
+}
+
+#[test]
+fn suspended_rule_is_set_only_after_its_approvers_have_new_folders() {
+    let report =
+        assessed(|_, _, details| details.approval_rules.suspended.extend([(RuleScope::Group, rule())]));
+    let advice = "'keyraft operator add NAME --replace --out NAME'. Only then run 'keyraft approval set --required 2 \
+                  --approvers ann,bob --within 3600s'";
+    assert!(report.attention[0].step.text.contains(advice), "{:?}", report.attention);
 }

@@ -9,6 +9,9 @@ use std::path::Path;
 /// create a backup.
 fn commands(launcher: Launcher, config: &str, caller: Invocation, is_one_machine: bool) -> [String; 4] {
     let mut group = group_of(3);
+    group.members[0]
+        .domains
+        .push(keyraft_core::domain::DomainId { name: "seen with full access".into(), check: [0; 2] });
     if !is_one_machine {
         group.members[2].address = "far:1".into();
     }
@@ -92,4 +95,35 @@ fn commands_for_containers_run_inside_them() {
         [start, list],
         ["podman start CONTAINER", "podman exec 3f2a keyraft --config /c.toml member list"]
     );
+}
+
+/// What a read-only operator is told by m1. It sees no cloning domains, and m2 is silent.
+fn for_read_only_operator(change: fn(&mut GroupStatus)) -> StatusReport {
+    let mut group = group_of(3);
+    group.members[2].address = "far:1".into();
+    change(&mut group);
+    let reports = [1, 2, 3].map(|id| health(id, (id != 2).then(|| report(TokenHealth::Healthy, &[]))));
+    let answers =
+        Answers { group, reports: Some(reports.into()), refusal: None, details: Details::default() };
+    StatusReport::for_caller(&answers, NOW, Invocation::default().as_operator(Path::new("/eve"), None))
+}
+
+#[test]
+fn read_only_operator_is_not_offered_changes_with_its_own_folder() {
+    let installation = for_read_only_operator(|_| ()).installation;
+    assert_eq!(installation.keyraft("client list"), "keyraft --operator /eve client list");
+    for change in [installation.backup(), installation.keyraft_with_files("client renew db --out db")] {
+        assert!(change.starts_with("keyraft --operator FULL_ACCESS_FOLDER "), "{change}");
+    }
+}
+
+#[test]
+fn member_that_cannot_speak_for_the_group_sends_its_caller_to_another() {
+    let changes: [fn(&mut GroupStatus); 2] =
+        [|group| group.is_from_removed_member = true, |group| group.primary = None];
+    for change in changes {
+        let steps = for_read_only_operator(change).steps;
+        assert_eq!(steps[0].command, "keyraft --operator /eve --via far:1 status");
+        assert!(steps.iter().all(|step| !step.command.contains("invite")), "{steps:?}");
+    }
 }

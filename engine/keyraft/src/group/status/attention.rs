@@ -108,6 +108,11 @@ impl Items<'_> {
         self.add_step(kind, text, step(advice, self.installation.keyraft(arguments), None));
     }
 
+    /// A change that is safe only after other work, for the text of a step.
+    fn later(&self, arguments: &str) -> String {
+        format!("'{}'", self.installation.keyraft_changing(arguments))
+    }
+
     fn members(&mut self) {
         let (status, installation) = (&self.facts.status, self.installation);
         // Any stranger can claim a later epoch, so this is no finding.
@@ -141,7 +146,7 @@ impl Items<'_> {
     fn absent_machine(&mut self, machine: &AbsentMachine) {
         let (rows, member) = (&self.facts.members, machine.member);
         // That of a removed member is a finding.
-        if let Some(text) = not_final(machine).filter(|_| !machine.is_removed) {
+        if let Some(text) = not_final(machine, self.installation).filter(|_| !machine.is_removed) {
             let row = rows.iter().find(|row| row.member.member == member);
             let back = row.and_then(|row| member_step(&Cause::NoAnswer, row, self.installation));
             let list =
@@ -154,10 +159,8 @@ impl Items<'_> {
         if !secrets.is_empty() {
             let (name, known) = (&machine.name, secrets.join(" and "));
             let text = format!("the machine of the removed member {member} ('{name}') knows {known}");
-            let advice = format!(
-                "Replace what it knows. Or wipe the machine, and only then run 'keyraft member remove {member} \
-                 --machine wiped'."
-            );
+            let wiped = self.later(&format!("member remove {member} --machine wiped"));
+            let advice = format!("Replace what it knows. Or wipe the machine, and only then run {wiped}.");
             self.add(Kind::KnownSecrets, &text, &advice, "member list");
         }
     }
@@ -177,9 +180,13 @@ impl Items<'_> {
             let set = format!(
                 "approval set --required {required} --approvers {approvers} --within {seconds}s{partition}"
             );
-            let advice =
-                "Give its approvers new folders, and set it again. 'approval reset' drops it instead.";
-            self.add(Kind::SuspendedRule, &text, advice, &set);
+            let replace = self.installation.keyraft_with_files("operator add NAME --replace --out NAME");
+            let advice = format!(
+                "Give each approver a new folder with '{replace}'. Only then run {}. 'approval reset' drops the rule \
+                 instead.",
+                self.later(&set)
+            );
+            self.add(Kind::SuspendedRule, &text, &advice, "operator list");
         }
         let clients = &status.suspended_clients;
         if !clients.is_empty() {
@@ -187,14 +194,17 @@ impl Items<'_> {
                 clients.iter().take(SUSPENDED_NAMED_MAX).map(|who| who.application_name().unwrap_or(&who.0));
             let more = if clients.len() > SUSPENDED_NAMED_MAX { " and more" } else { "" };
             let text = format!("the restore has suspended these clients: {}{more}", listed(names));
-            let advice = "Go through the clients, and repeat the removals, revocations and changes of PINs that came after \
-                          the backup. Only then run 'keyraft client resume NAME', or 'keyraft client resume --all'.";
-            self.add(Kind::SuspendedClients, &text, advice, "client list");
+            let advice = format!(
+                "Go through the clients, and repeat the removals, revocations and changes of PINs that came after the \
+                 backup. Only then run {}, or the same with --all.",
+                self.later("client resume NAME")
+            );
+            self.add(Kind::SuspendedClients, &text, &advice, "client list");
         }
         for name in &status.suspended_operators {
-            let advice = format!(
-                "Run 'keyraft operator remove {name}', or 'keyraft operator resume {name}' once only its owner has its key."
-            );
+            let [remove, resume] =
+                ["remove", "resume"].map(|verb| self.later(&format!("operator {verb} {}", word(name))));
+            let advice = format!("Run {remove}, or {resume} once only its owner has its key.");
             let text = format!("the operator '{name}' is suspended");
             self.add(Kind::SuspendedOperator, &text, &advice, "operator list");
         }
@@ -224,7 +234,8 @@ impl Items<'_> {
 
     fn stored_certificates(&mut self, details: &Details) {
         let open = &details.open_items;
-        let advice = "Import its successor into that partition, or delete it. This shows it.";
+        let advice =
+            "Import its successor into that partition, or delete it. This shows its issuer and its dates.";
         for found in &open.certificates {
             let (object, label, partition) = (found.object, &found.label, &found.partition);
             // The member has selected it by its own clock.
@@ -233,7 +244,10 @@ impl Items<'_> {
                 "the stored certificate '{label}' ({}, object {object} of the partition '{partition}') {when}",
                 found.subject
             );
-            let show = format!("key show id:{object} --partition {}", word(partition));
+            let show = format!(
+                "key show id:{object} --partition {} --pem | openssl x509 -noout -subject -issuer -dates",
+                word(partition)
+            );
             self.add(Kind::StoredCertificate, &text, advice, &show);
         }
         if let more @ 1.. = open.certificate_count.saturating_sub(open.certificates.len() as u64) {
@@ -308,7 +322,7 @@ fn renewal(row: &CertificateFields, installation: &Installation) -> Step {
     let renew =
         || installation.keyraft_with_files(&format!("client renew {0} --out {0}-renewed", word(&row.name)));
     let (advice, command) = match row.expiry.kind {
-        ExpiryKind::KmipAuthority => ("Replace it.", installation.keyraft("kmip-ca create")),
+        ExpiryKind::KmipAuthority => ("Replace it.", installation.keyraft_changing("kmip-ca create")),
         ExpiryKind::KmipPort(member) => {
             ("Find out why, on its machine.", installation.on_machine(member, "check"))
         }

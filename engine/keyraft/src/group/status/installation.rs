@@ -13,6 +13,9 @@ pub const DEFAULT_CONFIG: &str = "/etc/keyraft/keyraft.toml";
 /// Stands for a configuration file whose path is not known.
 const UNKNOWN_CONFIG: &str = "CONFIG";
 
+/// Stands for the folder of an operator that may change the whole group.
+const FULL_ACCESS: &str = "FULL_ACCESS_FOLDER";
+
 pub(super) fn word(text: impl ToString) -> String {
     escape::line(&escape::shell_word(&text.to_string()))
 }
@@ -23,7 +26,8 @@ pub struct Invocation {
     program: String,
     /// Each with a space before it.
     options: String,
-    is_remote: bool,
+    /// The operator's folder, if it reaches the group over the network.
+    folder: Option<PathBuf>,
 }
 
 impl Default for Invocation {
@@ -35,11 +39,15 @@ impl Default for Invocation {
 impl Invocation {
     /// For the member with the default configuration.
     pub fn new(program: &str) -> Self {
-        Self { program: word(program), options: String::new(), is_remote: false }
+        Self { program: word(program), options: String::new(), folder: None }
     }
 
-    fn with(&self, options: String, is_remote: bool) -> Self {
-        Self { program: self.program.clone(), options, is_remote }
+    fn with(&self, options: String, folder: Option<&Path>) -> Self {
+        Self { program: self.program.clone(), options, folder: folder.map(Into::into) }
+    }
+
+    fn is_remote(&self) -> bool {
+        self.folder.is_some()
     }
 
     #[must_use]
@@ -47,19 +55,19 @@ impl Invocation {
         let is_default = config == Path::new(DEFAULT_CONFIG);
         self.with(
             if is_default { String::new() } else { format!(" --config {}", word(config.display())) },
-            false,
+            None,
         )
     }
 
     #[must_use]
     pub fn at_socket(&self, socket: &Path) -> Self {
-        self.with(format!(" --socket {}", word(socket.display())), false)
+        self.with(format!(" --socket {}", word(socket.display())), None)
     }
 
     #[must_use]
     pub fn as_operator(&self, folder: &Path, via: Option<&str>) -> Self {
         let via = via.map(|address| format!(" --via {}", word(address))).unwrap_or_default();
-        self.with(format!(" --operator {}{via}", word(folder.display())), true)
+        self.with(format!(" --operator {}{via}", word(folder.display())), Some(folder))
     }
 
     /// The arguments are taken as they are.
@@ -99,7 +107,7 @@ impl Invocation {
     fn on_machine(&self, deployment: &Deployment, arguments: &str) -> String {
         let exec = exec_prefix(deployment);
         // The path of the caller's program means nothing on another machine.
-        let is_here = exec.is_none() && !self.is_remote;
+        let is_here = exec.is_none() && !self.is_remote();
         let program = if is_here { self.clone() } else { Self::default() };
         let local = match deployment.launcher {
             Launcher::Program => program.at_socket(deployment.socket.as_ref()),
@@ -132,6 +140,8 @@ pub struct Installation {
     /// How the answering member is run, if it says so.
     own: Option<Deployment>,
     others: Vec<(MemberId, Deployment)>,
+    /// True for an operator that is read-only or limited.
+    is_limited: bool,
 }
 
 impl Installation {
@@ -152,7 +162,9 @@ impl Installation {
             Some((other.member, said.cloned().or_else(guess)?))
         });
         let others = others.collect();
-        Self { caller, answered_by, own: own.map(|(_, it)| it.clone()), others }
+        // Every member has a cloning domain, which only operators with full access see.
+        let is_limited = caller.is_remote() && facts.status.members.iter().all(|row| row.domains.is_empty());
+        Self { caller, answered_by, own: own.map(|(_, it)| it.clone()), others, is_limited }
     }
 
     /// Without any word from the members, the caller's options show whether the packages' defaults apply.
@@ -160,7 +172,7 @@ impl Installation {
         let known = self.others.iter().find(|(id, _)| *id == member).map(|(_, known)| known.clone());
         known.unwrap_or_else(|| {
             let unit = Launcher::Systemd { unit: "keyraft".into(), is_user_unit: false };
-            let is_packaged = self.caller.options.is_empty() || self.caller.is_remote;
+            let is_packaged = self.caller.options.is_empty() || self.caller.is_remote();
             let (launcher, config) =
                 if is_packaged { (unit, DEFAULT_CONFIG) } else { (Launcher::Shell, UNKNOWN_CONFIG) };
             Deployment { launcher, config: config.into(), ..Deployment::default() }
@@ -169,7 +181,7 @@ impl Installation {
 
     /// The answering member, if the caller has reached it inside its container.
     fn container(&self) -> Option<&Deployment> {
-        self.own.as_ref().filter(|own| !self.caller.is_remote && exec_prefix(own).is_some())
+        self.own.as_ref().filter(|own| !self.caller.is_remote() && exec_prefix(own).is_some())
     }
 
     /// A command for the group, as the caller would run it. The arguments are taken as they are.
@@ -180,18 +192,38 @@ impl Installation {
         }
     }
 
-    /// The same for a command that reads or writes files. A member's container has no place for them, so the command runs
+    /// The same for a command that changes the group.
+    pub(super) fn keyraft_changing(&self, arguments: &str) -> String {
+        match self.is_limited {
+            true => self.caller.as_operator(Path::new(FULL_ACCESS), None).command(arguments),
+            false => self.keyraft(arguments),
+        }
+    }
+
+    /// `status` at another member than the one that has answered, if possible at one that runs.
+    pub(super) fn status_elsewhere(&self, facts: &Facts) -> String {
+        let others = facts.members.iter().filter(|row| row.member.member != self.answered_by);
+        match (others.min_by_key(|row| row.is_silent()), &self.caller.folder) {
+            (None, _) => self.keyraft("status"),
+            (Some(row), Some(folder)) => {
+                self.caller.as_operator(folder, Some(&row.member.address)).command("status")
+            }
+            (Some(row), None) => self.on_machine(row.member.member, "status"),
+        }
+    }
+
+    /// A change that reads or writes files. A member's container has no place for them, so the command runs
     /// outside, with an operator's folder.
     pub fn keyraft_with_files(&self, arguments: &str) -> String {
         match self.container() {
-            Some(_) => Invocation::default().as_operator(Path::new("FOLDER"), None).command(arguments),
-            None => self.caller.command(arguments),
+            Some(_) => Invocation::default().as_operator(Path::new(FULL_ACCESS), None).command(arguments),
+            None => self.keyraft_changing(arguments),
         }
     }
 
     /// A command for one member, which is run on its machine.
     pub fn on_machine(&self, member: MemberId, arguments: &str) -> String {
-        match member == self.answered_by && !self.caller.is_remote {
+        match member == self.answered_by && !self.caller.is_remote() {
             true => self.keyraft(arguments),
             false => self.caller.on_machine(&self.deployment(member), arguments),
         }
@@ -209,10 +241,10 @@ impl Installation {
 
     /// The command that creates a backup.
     pub fn backup(&self) -> String {
-        if !self.caller.is_remote && self.own.as_ref().is_some_and(|own| own.has_backup_timer) {
+        if !self.caller.is_remote() && self.own.as_ref().is_some_and(|own| own.has_backup_timer) {
             return "systemctl start keyraft-backup.service".into();
         }
-        self.keyraft(&backup_arguments("keyraft", self.container().is_some()))
+        self.keyraft_changing(&backup_arguments("keyraft", self.container().is_some()))
     }
 
     /// The same for a backup of what one member has.

@@ -24,7 +24,9 @@ pub(super) fn findings_and_notes(
     findings.extend(member_findings(rows, details, installation));
     findings.extend(health_findings(rows));
     findings.extend(details.standing.iter().flat_map(|standing| standing_findings(status, standing)));
-    findings.extend(damage.into_iter().chain(removed_machines(status)).chain(former_members(status)));
+    findings.extend(
+        damage.into_iter().chain(removed_machines(status, installation)).chain(former_members(status)),
+    );
     let locks = facts.lock.iter().filter(|lock| !is_due_only_for_refused(lock, rows));
     let due = locks.flat_map(|lock| &lock.due).map(|step| printable(step));
     findings.extend(due.map(|step| Cause::Ceremony(step.clone()).finding(None, step)));
@@ -287,9 +289,9 @@ fn expired_certificates(facts: &Facts) -> impl Iterator<Item = Finding> {
 /// The removed machines that lack revocations, or have the recovery key.
 ///
 /// A member that is away is a problem already, but a removed one would be overlooked.
-fn removed_machines(status: &GroupStatus) -> impl Iterator<Item = Finding> {
-    status.absent_machines.iter().flat_map(|machine| {
-        let lacks = not_final(machine).filter(|_| machine.is_removed);
+fn removed_machines(status: &GroupStatus, installation: &Installation) -> impl Iterator<Item = Finding> {
+    status.absent_machines.iter().flat_map(move |machine| {
+        let lacks = not_final(machine, installation).filter(|_| machine.is_removed);
         lacks
             .map(|text| Cause::NotFinal.finding(machine.member, text))
             .into_iter()
@@ -299,6 +301,7 @@ fn removed_machines(status: &GroupStatus) -> impl Iterator<Item = Finding> {
 
 pub(super) fn not_final(
     AbsentMachine { member, name, is_removed, lacks, .. }: &AbsentMachine,
+    installation: &Installation,
 ) -> Option<String> {
     let (who, remedy) = match is_removed {
         true => ("the removed member ", "Switch"),
@@ -308,8 +311,9 @@ pub(super) fn not_final(
     (!lacks.is_empty()).then(|| {
         format!(
             "not final, because {who}{member} ('{}') may still serve without it: {list}. {remedy} its machine off, and \
-             run 'keyraft member remove {member} --machine off'",
-            printable(name)
+             run '{}'",
+            printable(name),
+            installation.keyraft_changing(&format!("member remove {member} --machine off"))
         )
     })
 }

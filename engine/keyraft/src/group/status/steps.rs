@@ -38,10 +38,14 @@ pub(super) fn steps(
 ) -> Vec<Step> {
     let in_conflict =
         facts.status.members.iter().find(|row| facts.conflicts.contains(&row.member.to_string()));
+    if facts.status.is_from_removed_member {
+        let text = "Stop this member, and ask another one about the group.";
+        return vec![step(text, installation.status_elsewhere(facts), None)];
+    }
     let mut steps = match in_conflict {
         _ if findings.is_empty() => {
             let text = "Add members: a group needs three to tolerate the loss of one.";
-            Vec::from_iter((!is_redundant).then(|| step(text, installation.keyraft("invite"), None)))
+            Vec::from_iter((!is_redundant).then(|| step(text, installation.keyraft_changing("invite"), None)))
         }
         Some(row) => vec![conflict_step(row.member, !facts.recovery.is_empty(), installation)],
         None => repair_steps(facts, findings, can_change, installation),
@@ -91,7 +95,7 @@ fn repair_steps(
     if !can_change && findings.iter().all(|finding| finding.cause != Cause::AwaitsUpgrade) {
         let text = "Restore the quorum: start the members that are down, or repair the network. The other members \
                     may still have a quorum, so check one of them too.";
-        steps.push(step(text, installation.keyraft("status"), Some(Event::PrimaryUnknown)));
+        steps.push(step(text, installation.status_elsewhere(facts), Some(Event::PrimaryUnknown)));
     }
     steps.extend(findings.iter().filter_map(|finding| finding_step(facts, finding, installation)));
     let lock = facts.lock.as_ref().filter(|lock| !is_due_only_for_refused(lock, &facts.members));
@@ -108,9 +112,8 @@ fn repair_steps(
 fn finding_step(facts: &Facts, finding: &Finding, installation: &Installation) -> Option<Step> {
     let member = finding.member?;
     if finding.cause == Cause::NotFinal {
-        let text = format!(
-            "Switch the machine of {member} off. Only then run 'keyraft member remove {member} --machine off', and ask again."
-        );
+        let remove = installation.keyraft_changing(&format!("member remove {member} --machine off"));
+        let text = format!("Switch the machine of {member} off. Only then run '{remove}', and ask again.");
         return Some(step(text, installation.keyraft("status"), None));
     }
     member_step(&finding.cause, facts.members.iter().find(|row| row.member.member == member)?, installation)
@@ -147,7 +150,7 @@ pub(super) fn member_step(cause: &Cause, row: &MemberRow, installation: &Install
         }
         _ if row.member.awaits_operator => Some(step(
             format!("Check {named}, then let it rejoin."),
-            installation.keyraft(&format!("member readmit {id}")),
+            installation.keyraft_changing(&format!("member readmit {id}")),
             None,
         )),
         _ if row.reconcile_failures > Some(0) => {

@@ -237,7 +237,8 @@ impl<'a> Plan<'a> {
             }
             self.notes.extend(stored().filter(|row| id_of(row) == names.id).map(|row| {
                 format!(
-                    "{} is an earlier certificate of this key. Java needs a single one: 'keyraft key delete id:{}'",
+                    "{} is an earlier certificate of this key. Java needs a single one: 'keyraft key delete id:{}', \
+                     with the same --partition",
                     describe_object(row),
                     row.object
                 )
