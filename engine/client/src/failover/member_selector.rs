@@ -150,7 +150,7 @@ impl MemberSelector {
         }
         let mut order = state.order(class.class(), now);
         let primary = state.primary.primary().filter(|_| rounds == 0 && call.prefers_primary());
-        let preferred = primary.or(state.search_member.filter(|_| class == CallClass::Search));
+        let preferred = primary.or(state.search_member.filter(|_| call.stays_at_one_member()));
         if let (Some(preferred), Some(first)) = (preferred, order.members.first())
             && can_replace(&state.health, &state.balancer, *first, preferred, now)
         {

@@ -85,6 +85,13 @@ impl PendingCall {
             && (self.in_doubt != InDoubt::Nothing || call.request.values().is_some_and(needs_primary))
     }
 
+    /// True for searches, and for the diagnostics that complete a status. A report that mixed the answers of two members
+    /// would call the state of an isolated one confirmed, or that of a healthy one outdated.
+    pub fn stays_at_one_member(&self) -> bool {
+        self.class == CallClass::Search
+            || self.class == CallClass::Slow && self.request.info().works_without_quorum
+    }
+
     pub fn mechanism(&self) -> Option<u64> {
         match &self.request {
             ClientRequest::Slot(call) => call.request.mechanism(),

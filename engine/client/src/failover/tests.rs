@@ -256,6 +256,16 @@ fn searches_stay_with_one_member() {
 }
 
 #[test]
+fn diagnostics_stay_with_the_member_that_has_sent_the_status() {
+    let client = round_robin(&[Answers; 3]);
+    for request in [ClientRequest::Status, ClientRequest::Standing, ClientRequest::HealthReports] {
+        let class = CallClass::of(&request);
+        run(client.call(request, class)).answer.expect("is answered");
+    }
+    assert_eq!(client.take_counts().into_iter().max(), Some(3));
+}
+
+#[test]
 fn call_succeeds_when_a_lost_member_returns() {
     let client = round_robin(&[Gone; 2]);
     assert_eq!(client.timed_failure(), (None, TIMEOUT));

@@ -66,8 +66,8 @@ impl ScriptedIo {
 
 impl Io for ScriptedIo {
     async fn attempt(&self, mut attempt: Attempt<'_>) -> AttemptResult {
-        let ClientRequest::Slot(call) = attempt.request else { panic!("is a call to the slot") };
-        self.attempts.lock().push((attempt.member, call.tries, attempt.may_resend));
+        let tries = if let ClientRequest::Slot(call) = attempt.request { call.tries } else { 1 };
+        self.attempts.lock().push((attempt.member, tries, attempt.may_resend));
         let (start, mut script) = (Clock.now(), self.scripts.lock()[attempt.member]);
         let lost = |kind: ErrorKind| AttemptResult::done(Err(CallError::Lost(kind.into())));
         loop {
@@ -78,7 +78,7 @@ impl Io for ScriptedIo {
                 }
             }
             script = match script {
-                NoQuorumThen(_) if call.tries == 1 => Fails(&FailureKind::NoQuorum),
+                NoQuorumThen(_) if tries == 1 => Fails(&FailureKind::NoQuorum),
                 NoQuorumThen(next) | SilentThen(next) => *next,
                 Answers => Works(MS),
                 Works(time) => {
