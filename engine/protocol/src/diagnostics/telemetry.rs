@@ -95,7 +95,8 @@ pub enum Launcher {
 pub enum CallerKind {
     /// A client with a certificate, through the module, the library or KMIP.
     Application,
-    /// A program at a member's socket. JSON calls it `socket_user`.
+    /// A program at a member's socket.
+    #[serde(rename = "socket_user")]
     SocketUser,
     /// An operator with a certificate, or a holder of the join secret.
     Operator,
