@@ -181,11 +181,6 @@ async fn page_leaves_a_member_that_answers_but_is_cut_off() {
     group.create_group().await;
     group.json(0, &["operator", "add", "ops", "--out", &group.path("ops").display().to_string()]).await;
     let remote = Dashboard::start_with(network.command(&program()), "--operator", &group.path("ops")).await;
-    let local = Dashboard::start("--socket", &group.path("a/sock")).await;
-    let browser = Browser::start().await;
-    browser.open(&local.link);
-    browser.wait_for("#health", &["All is well"]).await;
-
     // The browser is in another network than this dashboard.
     let (page, token) = remote.link.split_once("#token=").expect("has a token");
     let curl = |arguments: &[&str]| {
@@ -195,16 +190,24 @@ async fn page_leaves_a_member_that_answers_but_is_cut_off() {
     };
     curl(&["--data", token, &format!("{page}session")]);
     let state = || serde_json::from_slice::<Value>(&curl(&[&format!("{page}state")])).expect("is JSON");
-    assert_eq!(state()["answered_by"], "m1", "the operator's client would not need to leave it");
+    // An operator's client stays with a random member.
+    let home = state()["answered_by"].as_str().expect("is named").to_string();
+    let index = group.members.iter().position(|member| member.id.to_string() == home).expect("is a member");
+    let local = Dashboard::start("--socket", group.members[index].socket.path()).await;
+    let browser = Browser::start().await;
+    browser.open(&local.link);
+    browser.wait_for("#health", &["All is well"]).await;
 
-    for peer in ["10.77.0.2", "10.77.0.3"] {
-        network.in_member(0, &format!("ip route add blackhole {peer}"));
+    for peer in (0..3).filter(|peer| *peer != index) {
+        network.in_member(index, &format!("ip route add blackhole 10.77.0.{}", peer + 1));
     }
-    let parts = ["Degraded", "keys can be used and changed", "m1 ('a'), which no primary confirms"];
+    let parts = ["Degraded", "keys can be used and changed", "which no primary confirms"];
     browser.wait_for("#health", &parts).await;
     eventually(async || {
         let state = state();
-        (state["can_change"] == true && state["answered_by"] != "m1").then_some(()).ok_or(state.to_string())
+        (state["can_change"] == true && state["answered_by"] != home.as_str())
+            .then_some(())
+            .ok_or(state.to_string())
     })
     .await;
 }

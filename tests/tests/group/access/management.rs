@@ -10,7 +10,7 @@ use keyraft_protocol::{ClientRequest, FailureKind};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::commands::{remove_member, run_json};
 use keyraft_tests::logs::wait_for_event;
-use keyraft_tests::{Group, STEP_LIMIT};
+use keyraft_tests::{Group, STEP_LIMIT, eventually};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -73,7 +73,11 @@ async fn operator_manages_the_group_until_it_is_removed() {
     assert_fails(&group, &format!("{stale} key list"), Exit::TryAgain, "no quorum confirms the operator")
         .await;
     // Its status needs no quorum, because that is when operators need it.
-    let status = group.run(0, &format!("{stale} status").split(' ').collect::<Vec<_>>()).await;
+    let status = eventually(async || {
+        let status = group.run(0, &format!("{stale} status").split(' ').collect::<Vec<_>>()).await;
+        if status.stdout.starts_with("STARTING") { Err(status.text()) } else { Ok(status) }
+    })
+    .await;
     assert!(status.stdout.contains("1 of 3 voters answer"), "{}", status.text());
     group.start(1).await;
     run_json(&group, "operator list").await;
