@@ -87,7 +87,9 @@ impl Io for ScriptedIo {
                         return lost(ErrorKind::TimedOut);
                     } else if time <= limits::WORKING_INTERVAL {
                         let reply = SlotReply::new(LogIndex(1), SlotAnswer::Done);
-                        return AttemptResult::done(Ok(Answer::Slot(Box::new(reply))));
+                        let is_slot = matches!(attempt.request, ClientRequest::Slot(_));
+                        let answer = if is_slot { Answer::Slot(Box::new(reply)) } else { Answer::Done };
+                        return AttemptResult::done(Ok(answer));
                     } else if !(attempt.keep_waiting)() {
                         return AttemptResult::abandoned();
                     }
