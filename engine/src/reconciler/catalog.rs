@@ -198,7 +198,7 @@ impl Catalog {
         Some((SimilarObjects { excluded: &shape.excluded, entry: entry.as_ref(), objects }, *index))
     }
 
-    /// See [`WordIndex::find`]. A key ring is found as its newest version.
+    /// See `WordIndex::find`. A key ring is found as its newest version.
     pub fn find(&self, text: &str, partition: Option<PartitionId>, count: usize) -> Vec<ObjectId> {
         self.words.find(text, partition, count)
     }
