@@ -99,6 +99,18 @@ mutants! {
     SkipWatchedChange = "skip-watched-change";
     /// A page of changes begins at its position instead of after it: a watch gets a change twice.
     RepeatWatchedChange = "repeat-watched-change";
+    /// A transaction lacks its last write: a reader sees a part of it.
+    CommitPartOfTransaction = "commit-part-of-transaction";
+    /// A transaction checks only the conditions on names that it writes: a former holder of a lock can write.
+    IgnoreOtherConditions = "ignore-other-conditions";
+    /// The later pages of a listing show the newest values: it shows a state that never existed.
+    ListNewerPages = "list-newer-pages";
+    /// Lifetimes are measured with the wall clock: a clock that jumps ahead ends a lease early.
+    ExpireByWallClock = "expire-by-wall-clock";
+    /// A renewal is acknowledged, and the lease ends as if there had been none.
+    IgnoreRenewal = "ignore-renewal";
+    /// A contender for a lock does not wait for the earlier ones: the lock has two holders.
+    GrantHeldLock = "grant-held-lock";
     /// A peer that does not answer counts as empty: a founder that has lost its disk creates a second group.
     TakeSilenceForEmpty = "take-silence-for-empty";
     /// A new group accepts changes before its peers have joined: they are lost with the founder's disk.

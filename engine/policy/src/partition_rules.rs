@@ -38,8 +38,8 @@ pub(crate) struct PartitionAccess {
     /// True if it only makes that object unextractable, which its protection does not keep an operator from.
     only_restricts: bool,
     has_foreign_session_object: bool,
-    /// The revision after which it asks for changes.
-    watches_after: Option<Revision>,
+    /// The revision after which it asks for changes, or at which it lists values.
+    reads_from: Option<Revision>,
 }
 
 pub fn named_objects(call: &SlotCall) -> impl Iterator<Item = ObjectId> + use<> {
@@ -56,7 +56,7 @@ impl PartitionAccess {
             changed: None,
             only_restricts: false,
             has_foreign_session_object: false,
-            watches_after: None,
+            reads_from: None,
         }
     }
 
@@ -100,10 +100,12 @@ impl PartitionAccess {
             SlotRequest::Manage(_) => Self { needs: Needs::Operator, ..user },
             SlotRequest::Values(call) if call.is_write() => Self { needs: officer, ..user },
             SlotRequest::Values(call) => match &**call {
-                ValueCall::Changes { after, .. } => {
-                    Self { watches_after: after.as_ref().map(|at| at.revision), ..user }
+                ValueCall::Changes { after, .. }
+                | ValueCall::List { after, .. }
+                | ValueCall::Range { after, .. } => {
+                    Self { reads_from: after.as_ref().map(|at| at.revision), ..user }
                 }
-                ValueCall::Write { .. } | ValueCall::Get { .. } | ValueCall::List { .. } => user,
+                _ => user,
             },
         }
     }
@@ -169,14 +171,20 @@ impl PartitionAccess {
         })
     }
 
-    /// Ends a watch that would show a change from before the caller's access, such as a password that was replaced for
-    /// that reason. Leaving the change out would break the promise that a watch misses nothing.
+    /// Withholds what was replaced before the caller's access, such as a password that was replaced for that reason. A
+    /// watch or a listing ends instead, because it promises to miss nothing.
     pub fn withhold_earlier_changes(&self, state: &State, who: &Principal, answer: &mut ValueAnswer) {
-        if let (Some(after), ValueAnswer::Changes(page)) = (self.watches_after, &*answer) {
-            let since = state.revisions().at(state.access_since(who, self.partition));
-            if page.changes.iter().any(|change| change.revision <= since) {
+        let access = || state.access_since(who, self.partition);
+        let since = || state.revisions().at(access());
+        match (self.reads_from, &mut *answer) {
+            (Some(after), ValueAnswer::Changes(page))
+                if page.changes.iter().any(|it| it.revision <= since()) =>
+            {
                 *answer = ValueAnswer::TooOld(after);
             }
+            (Some(at), ValueAnswer::Page(_)) if at < since() => *answer = ValueAnswer::TooOld(at),
+            (_, ValueAnswer::Versions(all)) => all.retain(|it| it.replaced.is_none_or(|at| at > access())),
+            _ => {}
         }
     }
 

@@ -3,7 +3,7 @@
 use crate::declaration::{diagnostic, listing, primary_read, read, requests, write};
 use crate::{
     Answer, CompareAndSet, CreateMethod, Enrollment, KeyRef, Persistence, Principal, RequestInfo, Senders,
-    ValueCall,
+    Transaction, ValueCall,
 };
 use keyraft_core::domain::Feature::Base;
 use keyraft_core::domain::{
@@ -88,7 +88,7 @@ pub enum Guarded<'a> {
     CompareAndSet(&'a CompareAndSet),
     /// An operator's call that names these token objects.
     Call(PartitionId, Vec<ObjectId>, GuardedCall<'a>),
-    /// An operator's call about the value with a name. The member finds its object, if there is one.
+    /// An operator's call about values. The member finds their objects.
     Value(PartitionId, &'a ValueCall, GuardedCall<'a>),
     /// An operator's call that returns the contents of values that are not known yet, which nobody can approve.
     AnyValues(PartitionId),
@@ -104,6 +104,12 @@ pub enum GuardedCall<'a> {
     Modify(&'a Attributes),
     /// It returns the content of a data object.
     Reveal,
+    /// It returns this version of a value.
+    RevealVersion(u32),
+    /// It replaces and deletes values together.
+    Transact(&'a Transaction),
+    /// It deletes the values of a lease.
+    EndLease,
     /// It gives a data object this content.
     Replace(&'a [u8]),
     /// It uses a key on this data.

@@ -80,7 +80,10 @@ impl PendingCall {
     /// of values that needs the read index. A call that waits for changes of values can wait anywhere.
     pub fn prefers_primary(&self) -> bool {
         let ClientRequest::Slot(call) = &self.request else { return false };
-        let needs_primary = |values: &ValueCall| !values.is_local() && values.wait().is_zero();
+        let needs_primary = |values: &ValueCall| {
+            // The primary is the first to know that a lock is free.
+            matches!(values, ValueCall::AwaitLock { .. }) || !values.is_local() && values.wait().is_zero()
+        };
         !call.is_to_member_slot()
             && (self.in_doubt != InDoubt::Nothing || call.request.values().is_some_and(needs_primary))
     }

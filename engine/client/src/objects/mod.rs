@@ -12,6 +12,7 @@ pub mod pair; // which two keys form a pair
 mod partitions; // partitions, and protected and deleted objects
 mod slot_calls; // single functions of PKCS#11, and the steps around them
 mod template; // the templates of new objects
+mod value_leases; // the leases of values, and locks
 mod values; // values by name
 
 pub use crate::session::{Found, SendRequest};
@@ -19,7 +20,8 @@ pub use keyraft_protocol::ObjectRow;
 pub use mechanism::{NamedMechanism, Purpose};
 pub use slot_calls::{SharedSecret, StepSender};
 pub use template::{NewObject, of_public_key};
-pub use values::ValueError;
+pub use value_leases::{Contender, LeaseTerm};
+pub use values::{Committed, ValueError};
 
 use crate::failover::{GroupCallError, GroupClient, Io};
 use crate::health::CallClass;

@@ -1,11 +1,14 @@
 //! Values: small secrets by name. Each is a private data object of the client's partition, whose label is the name.
 //! docs/how-to/values.md has the rules.
 
-use super::{ObjectClient, SendRequest};
-use keyraft_core::domain::{Revision, ValueOutcome};
+use super::{ObjectClient, SendRequest, failure_of as call_failure};
+use crate::health::CallClass;
+use keyraft_core::clock::Clock;
+use keyraft_core::domain::{ObjectId, Revision, ValueLeaseId, ValueOutcome};
 use keyraft_protocol::{
-    ApiError, Change, ChangePage, Consistency, FailureKind, InvalidValue, Position, SecretBytes, SlotAnswer,
-    SlotRequest, Value, ValueAnswer, ValueCall, ValueCondition, ValuePage,
+    ApiError, Change, ChangePage, Consistency, FailureKind, InvalidValue, NameRange, Position, RetryAdvice,
+    SecretBytes, SlotAnswer, SlotRequest, Transaction, Value, ValueAnswer, ValueCall, ValueCondition,
+    ValuePage, ValueVersion,
 };
 use std::time::Duration;
 
@@ -18,6 +21,23 @@ pub enum ValueError {
         /// The revision that the value had. None if it did not exist.
         current: Option<Revision>,
     },
+    /// A condition of a transaction did not hold, and nothing was changed.
+    #[error("nothing was changed, because the condition on {name:?} does not hold: {}", describe(*current))]
+    Unmet {
+        name: String,
+        /// The revision that this value had. None if it did not exist.
+        current: Option<Revision>,
+    },
+    /// The lease has ended or is another client's, and nothing was changed.
+    #[error(
+        "the lease {0} has ended, or is not this caller's: its values are deleted, so put them with a new one"
+    )]
+    LeaseEnded(ValueLeaseId),
+    /// The contender's entry has expired or was deleted, or the group was restored.
+    #[error(
+        "the lock {0:?} is lost, because it was not renewed in time, or its entry was deleted: ask for it again"
+    )]
+    LockLost(String),
     /// No member that answers still has the changes after this revision, or they precede the caller's access.
     #[error(
         "the changes after revision {0} are not kept any more, or precede this caller's access: list the values \
@@ -36,6 +56,15 @@ pub enum ValueError {
     /// Any other failure. [`ApiError::may_have_happened`] says whether a put or a delete may still take effect.
     #[error(transparent)]
     Failed(#[from] ApiError),
+}
+
+/// A transaction whose conditions held.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Committed {
+    /// The revision of all its changes.
+    pub revision: Revision,
+    /// The data object of each write. None if there was nothing to delete.
+    pub objects: Vec<Option<ObjectId>>,
 }
 
 fn describe(current: Option<Revision>) -> String {
@@ -86,6 +115,59 @@ impl<R: SendRequest> ObjectClient<R> {
             .await
     }
 
+    /// Commits a transaction. It takes effect once, however often the failover repeats it.
+    ///
+    /// # Errors
+    /// [`ValueError::Unmet`], [`ValueError::LeaseEnded`], or like [`ObjectClient::put_value`].
+    pub async fn transact(&self, transaction: &Transaction) -> Result<Committed, ValueError> {
+        self.check_transaction(transaction).await?;
+        committed(
+            transaction,
+            self.change_values(|change| ValueCall::Transact(change, transaction.clone())).await?,
+        )
+    }
+
+    /// The same, but a transaction without an answer is repeated under its request id, until the group says whether it has
+    /// taken effect. No attempt begins after `patience`. Each needs a timeout of its own.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::transact`].
+    pub async fn transact_until_decided(
+        &self,
+        transaction: &Transaction,
+        patience: Duration,
+    ) -> Result<Committed, ValueError> {
+        self.check_transaction(transaction).await?;
+        let end = Clock.now() + patience;
+        let until_decided = |change: Change| async move {
+            let request = || SlotRequest::Values(Box::new(ValueCall::Transact(change, transaction.clone())));
+            let attempt = || self.session.call(self, CallClass::Slow, request);
+            let undecided = match attempt().await {
+                Err(error) if call_failure(error.clone()).may_have_happened() => error,
+                decided => return decided,
+            };
+            let mut last = call_failure(undecided.clone());
+            // The failover pauses between its own attempts. A refusal says nothing about the first one.
+            while Clock.now() < end && may_be_repeated(&last) {
+                match attempt().await {
+                    Ok(reply) => return Ok(reply),
+                    Err(error) => last = call_failure(error),
+                }
+            }
+            Err(undecided)
+        };
+        let reply = self.session.with_change_id(self, until_decided).await.map_err(call_failure)?;
+        committed(transaction, answer_of(reply.body.answer)?)
+    }
+
+    async fn check_transaction(&self, transaction: &Transaction) -> Result<(), ValueError> {
+        transaction.check()?;
+        for (name, _) in transaction.writes.iter().filter(|(_, put)| put.is_some()) {
+            self.check_new_value_name(name).await?;
+        }
+        Ok(())
+    }
+
     /// Reads a value. None if there is none with this name.
     ///
     /// # Errors
@@ -101,11 +183,11 @@ impl<R: SendRequest> ObjectClient<R> {
     /// A page of the values whose names begin with `prefix`, in the order of their names. `after` is None at first, and
     /// then [`ValuePage::next`] until that is None. Without `with_data`, no content is read or audited.
     ///
-    /// All pages have the revision of the first, but later ones may show newer values. So a watch from that revision
-    /// misses nothing, and may report a change that the listing has shown already, with the same revision.
+    /// All pages show the values at the revision of the first, so a watch from there reports exactly the later changes.
     ///
     /// # Errors
-    /// Like [`ObjectClient::get_value`], or the group was restored between two pages.
+    /// Like [`ObjectClient::get_value`]. [`ValueError::TooOld`] if no member can go back to that revision any more, and
+    /// [`ValueError::ForeignRevision`] if the group was restored between two pages.
     pub async fn list_values(
         &self,
         prefix: &str,
@@ -118,6 +200,41 @@ impl<R: SendRequest> ObjectClient<R> {
             .await?
         {
             ValueAnswer::Page(page) => Ok(page),
+            other => Err(failure_of(&other)),
+        }
+    }
+
+    /// The same for any range, and with at most `limit` values. A position without a name begins at its revision.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::list_values`].
+    pub async fn range_values(
+        &self,
+        names: NameRange,
+        after: Option<Position>,
+        limit: u32,
+        with_data: bool,
+        consistency: Consistency,
+    ) -> Result<ValuePage, ValueError> {
+        match self.read_values(ValueCall::Range { names, after, limit, with_data, consistency }).await? {
+            ValueAnswer::Page(page) => Ok(page),
+            other => Err(failure_of(&other)),
+        }
+    }
+
+    /// The present and the earlier contents of a value without their data, the newest first. With a `version`, only that
+    /// one, with its data. Empty if there is no such value or version.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::get_value`].
+    pub async fn value_versions(
+        &self,
+        name: &str,
+        version: Option<u32>,
+        consistency: Consistency,
+    ) -> Result<Vec<ValueVersion>, ValueError> {
+        match self.read_values(ValueCall::Versions { name: name.into(), version, consistency }).await? {
+            ValueAnswer::Versions(versions) => Ok(versions),
             other => Err(failure_of(&other)),
         }
     }
@@ -153,18 +270,22 @@ impl<R: SendRequest> ObjectClient<R> {
         condition: ValueCondition,
     ) -> Result<Option<Revision>, ValueError> {
         ValueCall::check_write(name, data.as_ref())?;
-        let request = |change: Change| {
-            let call = ValueCall::Write { change, name: name.into(), data: data.clone(), condition };
-            Ok(SlotRequest::Values(Box::new(call)))
-        };
-        match answer_of(self.change(request).await?.body.answer)? {
+        let call = |change| ValueCall::Write { change, name: name.into(), data: data.clone(), condition };
+        match self.change_values(call).await? {
             ValueAnswer::Written(ValueOutcome::Changed { revision, .. }) => Ok(Some(revision)),
             ValueAnswer::Written(ValueOutcome::Absent) => Ok(None),
             other => Err(failure_of(&other)),
         }
     }
 
-    async fn read_values(&self, call: ValueCall) -> Result<ValueAnswer, ValueError> {
+    pub(super) async fn change_values(
+        &self,
+        call: impl Fn(Change) -> ValueCall,
+    ) -> Result<ValueAnswer, ApiError> {
+        answer_of(self.change(|change| Ok(SlotRequest::Values(Box::new(call(change))))).await?.body.answer)
+    }
+
+    pub(super) async fn read_values(&self, call: ValueCall) -> Result<ValueAnswer, ValueError> {
         call.check()?;
         Ok(answer_of(self.call(SlotRequest::Values(Box::new(call))).await?.body.answer)?)
     }
@@ -174,12 +295,33 @@ fn answer_of(answer: SlotAnswer) -> Result<ValueAnswer, ApiError> {
     if let SlotAnswer::Values(answer) = answer { Ok(answer) } else { Err(ApiError::unexpected_answer()) }
 }
 
+/// A suspect request may have crashed two members, and must not reach a third.
+fn may_be_repeated(failure: &ApiError) -> bool {
+    failure.kind != FailureKind::Suspect
+        && (failure.may_have_happened() || failure.retry_advice() != RetryAdvice::Fail)
+}
+
+fn committed(transaction: &Transaction, answer: ValueAnswer) -> Result<Committed, ValueError> {
+    match answer {
+        ValueAnswer::Written(ValueOutcome::Committed { revision, objects }) => {
+            Ok(Committed { revision, objects })
+        }
+        ValueAnswer::Written(ValueOutcome::Unmet { condition, current }) => {
+            let (name, _) =
+                transaction.conditions.get(usize::from(condition)).ok_or_else(ApiError::unexpected_answer)?;
+            Err(ValueError::Unmet { name: name.clone(), current })
+        }
+        other => Err(failure_of(&other)),
+    }
+}
+
 /// The error for an answer that is not the expected one.
-fn failure_of(answer: &ValueAnswer) -> ValueError {
+pub(super) fn failure_of(answer: &ValueAnswer) -> ValueError {
     match *answer {
         ValueAnswer::Written(ValueOutcome::ConditionFailed(current)) => {
             ValueError::ConditionFailed { current }
         }
+        ValueAnswer::Written(ValueOutcome::NoLease(lease)) => ValueError::LeaseEnded(lease),
         ValueAnswer::TooOld(revision) => ValueError::TooOld(revision),
         ValueAnswer::Foreign(revision) => ValueError::ForeignRevision(revision),
         _ => ApiError::unexpected_answer().into(),

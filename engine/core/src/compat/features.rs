@@ -46,6 +46,8 @@ pub enum Feature {
     ObjectSearches,
     /// Members list their open requests for approval and their expiring certificates without a quorum.
     OpenItems,
+    /// Values have transactions, ranges, leases and locks, and keep their earlier contents.
+    Transactions,
 }
 
 impl Feature {
@@ -61,7 +63,7 @@ impl Feature {
             Self::FormerAuditLogs => 9,
             Self::ClientOrigins => 9,
             Self::ObjectSearches => 9,
-            Self::OpenItems => 9,
+            Self::OpenItems | Self::Transactions => 9,
         })
     }
 }
@@ -119,6 +121,7 @@ released_variants! {
     Curve: P256 | P384 | P521 | Secp256k1 | BrainpoolP256r1 | BrainpoolP384r1 | BrainpoolP512r1;
     DirectChanges: Undo | Adopt;
     Distribution: Source | FewestConnections | RoundRobin;
+    Expiry: Never | After | With;
     FipsMixed: Exclude | Refuse;
     HmacHash: Md5 | Sha1 | Sha224 | Sha256 | Sha384 | Sha512 | Sha512_224 | Sha512_256 | Sha3_224 | Sha3_256
         | Sha3_384 | Sha3_512;
@@ -199,6 +202,7 @@ impl GuardedAction {
             SetRecoveryKeys(_) => Feature::Base,
             ResumeClients(_) => Feature::SuspendedClients,
             ResumeOperator(_) => Feature::SuspendedOperators,
+            ChangeValues(..) => Feature::Transactions,
         }
     }
 }

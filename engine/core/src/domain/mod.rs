@@ -23,7 +23,7 @@ pub mod options; // the options of a group
 pub mod places; // where members are named, and what former ones have left
 pub mod smk; // rotations, locks and ceremonies
 mod tokens; // mechanisms and capabilities
-mod value; // the revisions of values
+mod value; // the revisions and leases of values
 
 pub use self::{clients::*, host_port::HostPort, keys::*, tokens::*};
 
@@ -84,5 +84,5 @@ pub use smk::{
     CeremonyId, CeremonyPurpose, LockedSmk, LockedSmkId, Receiver, Recipient, RotationInterval,
     RotationReason, TokenReport, WayOut, accept_command, list_ways_out,
 };
-pub use value::{Revision, ValueOutcome};
+pub use value::{Expiry, Revision, ValueLeaseId, ValueOutcome};
 pub use virtual_address::{AddressChange, VirtualAddress, WithoutQuorum};

@@ -291,6 +291,19 @@ pub const REPLAY_MAX_BYTES: usize = 256 * 1024 * 1024;
 pub const VALUE_NAME_MAX_BYTES: usize = super::TEXT_MAX_BYTES;
 /// A value, bytes.
 pub const VALUE_MAX_BYTES: usize = super::ATTRIBUTE_MAX_BYTES;
+/// The conditions of a transaction, and also its writes.
+pub const TRANSACTION_STEPS_MAX: usize = 128;
+/// The names and contents that a transaction writes, bytes.
+pub const TRANSACTION_MAX_BYTES: usize = 512 * 1024;
+/// The contents that a value keeps, with its present one.
+pub const VALUE_VERSIONS_MAX: usize = 10;
+/// The lifetime of a value, or the time from a renewal of a lease to its end.
+pub const VALUE_LIFE: std::ops::RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(3650 * 24 * 3600);
+/// The leases of one client, apart from lifetimes and locks.
+pub const VALUE_LEASES_EACH_MAX: usize = 10_000;
+/// The values that belong to one lease. One entry deletes them.
+pub const LEASED_VALUES_MAX: usize = 1000;
 /// The values or changes in one page.
 pub const VALUE_PAGE_MAX: usize = 256;
 /// A page ends before its names and values exceed this size. It has room for several of the largest.

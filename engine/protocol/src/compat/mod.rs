@@ -16,7 +16,7 @@ mod twins; // variants that are sent in two forms
 
 use crate::{
     Answer, ApiError, ApiResult, ApprovalAnswer, ClientRequest, FailureKind, GroupStatus, Hello,
-    MemberAnswer, MemberRequest, ProcessRequest, Request, Response,
+    MemberAnswer, MemberRequest, ProcessRequest, Request, Response, SlotAnswer,
 };
 use keyraft_core::domain::{Feature, FeatureLevel, MissingFeature, Release};
 
@@ -95,6 +95,13 @@ impl Codec {
         match answer {
             Answer::Settings(settings) => settings.options = settings.options.at_level(self.level),
             Answer::Status(status) => status.options = status.options.at_level(self.level),
+            Answer::Slot(reply) | Answer::Operator { reply, .. }
+                if !self.level.supports(Feature::Transactions) =>
+            {
+                if let SlotAnswer::Values(values) = &mut reply.answer {
+                    values.set_details(Vec::new());
+                }
+            }
             Answer::Approval(ApprovalAnswer::Request(Some(row))) => {
                 let needed = row.status.request.feature();
                 if !self.level.supports(needed) {

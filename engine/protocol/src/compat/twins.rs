@@ -1,9 +1,9 @@
-//! Variants that release 0.3.0 sends in two forms. bincode numbers variants by their position, and the enum has no
+//! Variants that are sent in two forms. bincode numbers variants by their position, and the enum has no
 //! position for the second form. So the positions after it are shifted on their way to and from the derived code.
 
 use crate::{
     ClientRequest, JoinAnswer, JoinRequest, KeyAdoptionRequest, KeyCopyRequest, KeyRestoreRequest,
-    ManagementRequest, MemberRequest,
+    ManagementRequest, MemberRequest, ValueAnswer,
 };
 use keyraft_core::domain::{PartitionId, ServingRole};
 use serde::de::value::U32Deserializer;
@@ -13,16 +13,16 @@ use serde::{Serialize, Serializer};
 
 /// Implements serde for an enum with `#[serde(remote = "Self")]`. Each row is a released form: its number, its
 /// fields, and the value that it means. That value is both a pattern and an expression, unless `reads` follows. A value
-/// is written by the first row that matches.
+/// is written by the first row that matches. A field that the pattern does not have names what is written for it.
 macro_rules! twins {
     ($name:ident: $numbers:expr => {
-        $($number:literal ($($field:ident),*) = [$($value:tt)+] $(if $guard:expr, reads $read:expr)?;)+
+        $($number:literal ($($field:ident $(= $written:expr)?),*) = [$($value:tt)+] $(if $guard:expr, reads $read:expr)?;)+
     }) => {
         impl serde::Serialize for $name {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 use $name::*;
                 match self {
-                    $($($value)+ $(if $guard)? => serializer.serialize_newtype_variant("", $number, "", &($($field,)*)),)+
+                    $($($value)+ $(if $guard)? => serializer.serialize_newtype_variant("", $number, "", &($(twins!(@first $($written,)? $field),)*)),)+
                     #[allow(unreachable_patterns, reason = "the rows may cover a small enum")]
                     _ => $name::serialize(self, Shifted { serializer, numbers: $numbers }),
                 }
@@ -62,7 +62,7 @@ macro_rules! twins {
             }
         }
     };
-    (@first $first:expr $(, $other:expr)?) => { $first };
+    (@first $first:expr $(, $($other:tt)+)?) => { $first };
 }
 
 twins! {
@@ -126,6 +126,17 @@ twins! {
         3 (challenge) = [Challenge { challenge, is_locked: true }];
         1 (delivery) = [Admitted { delivery, notice: None }];
         2 (delivery, notice) = [Admitted { delivery, notice: Some(notice) }];
+    }
+}
+
+twins! {
+    ValueAnswer: Numbers::Without(&[6, 7, 8]) => {
+        6 (value, details = answer.details()) = [answer @ Value(value)]
+            if !answer.details().is_empty(), reads Value(value).with_details(details);
+        7 (page, details = answer.details()) = [answer @ Page(page)]
+            if !answer.details().is_empty(), reads Page(page).with_details(details);
+        8 (page, details = answer.details()) = [answer @ Changes(page)]
+            if !answer.details().is_empty(), reads Changes(page).with_details(details);
     }
 }
 

@@ -56,6 +56,8 @@ pub enum GuardedAction {
     ResumeClients(Option<Principal>),
     /// Ends the suspension of an operator.
     ResumeOperator(Name),
+    /// Replaces and deletes values together.
+    ChangeValues(Name, Vec<ObjectId>),
 }
 
 impl GuardedAction {
@@ -139,6 +141,7 @@ impl GuardedAction {
     pub fn objects(&self) -> &[ObjectId] {
         match self {
             Self::Delete(_, all) | Self::ForceDelete(_, all) | Self::Use(_, all) | Self::Copy(all, _) => all,
+            Self::ChangeValues(_, all) => all,
             Self::Modify(_, object) => std::slice::from_ref(object),
             Self::Partition(_, change) => change.objects(),
             _ => &[],

@@ -178,6 +178,9 @@ impl fmt::Display for GuardedAction {
                 write!(f, "delete {objects} of the partition '{name}', even if protected")
             }
             Self::Modify(name, _) => write!(f, "change {objects} of the partition '{name}'"),
+            Self::ChangeValues(name, _) => {
+                write!(f, "change or delete {objects} of the partition '{name}' together")
+            }
             Self::Use(name, _) => write!(f, "use {objects} of the partition '{name}'"),
             Self::Copy(_, group) => write!(f, "copy {objects} to the group {group}"),
             Self::SetPin(name, role) => {

@@ -1,0 +1,196 @@
+//! The leases of values, and the locks that are built on them. These steps start no thread and no timer: the library, the
+//! command line and the simulated applications each call them when [`LeaseTerm::renews_in`] has passed.
+//!
+//! The owner counts a lease's time from before it sends the request, and members count it from after they have applied it,
+//! with a margin. So the owner gives a lease up before the group ends it. A process that is paused cannot notice that in
+//! time, which is why a write can require the lock.
+
+use super::values::failure_of;
+use super::{ObjectClient, SendRequest, ValueError};
+use cryptoki_sys::CKR_RANDOM_NO_RNG;
+use keyraft_core::clock::{BootTime, Clock};
+use keyraft_core::domain::{Expiry, Revision, ValueLeaseId, ValueOutcome};
+use keyraft_protocol::{
+    ApiError, Consistency, InvalidValue, LOCK_NAME_MAX_BYTES, ListedValue, LockTurn, SecretBytes,
+    Transaction, ValueAnswer, ValueCall, ValueCondition, ValuePut, check_life, lock_entry, lock_entry_prefix,
+    lock_of,
+};
+use std::time::Duration;
+
+/// A lease is renewed this often in its lifetime, so that it survives a failover during one renewal.
+const RENEWALS_PER_LIFE: u32 = 3;
+
+/// A lease, and until when it lasts for certain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseTerm {
+    pub id: ValueLeaseId,
+    pub life: Duration,
+    /// When the last request was sent that the group has confirmed.
+    pub renewed: BootTime,
+}
+
+impl LeaseTerm {
+    /// For how long the lease still lasts at least. Zero if it may have ended.
+    pub fn left(&self) -> Duration {
+        (self.renewed.0 + self.life).saturating_sub(Clock.boot().0)
+    }
+
+    /// Zero if a renewal is due.
+    pub fn renews_in(&self) -> Duration {
+        (self.renewed.0 + self.life / RENEWALS_PER_LIFE).saturating_sub(Clock.boot().0)
+    }
+}
+
+/// One who holds a lock, or waits for it. Ending its lease gives up either.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Contender {
+    /// The name of its value in the lock's queue.
+    pub entry: String,
+    /// The revision of that value. Each holder of a lock has a greater one than all before it.
+    pub token: Revision,
+    pub lease: LeaseTerm,
+}
+
+impl Contender {
+    /// Once it has got the lock, this holds for exactly as long as it has the lock.
+    pub fn condition(&self) -> (String, ValueCondition) {
+        (self.entry.clone(), ValueCondition::IfRevision(self.token))
+    }
+
+    /// The error that says that it has lost its place.
+    pub fn lost(&self) -> ValueError {
+        ValueError::LockLost(lock_of(&self.entry).unwrap_or(&self.entry).into())
+    }
+}
+
+impl<R: SendRequest> ObjectClient<R> {
+    /// Creates a lease that ends `life` after its last renewal. It needs the role officer.
+    ///
+    /// # Errors
+    /// `life` is out of range, the group refuses it, or it does not answer in time.
+    pub async fn grant_lease(&self, life: Duration) -> Result<LeaseTerm, ValueError> {
+        let (life_ms, renewed) = (check_life(life)?, Clock.boot());
+        match self.change_values(|change| ValueCall::GrantLease(change, life_ms)).await? {
+            ValueAnswer::Written(ValueOutcome::Leased(id)) => Ok(LeaseTerm { id, life, renewed }),
+            other => Err(failure_of(&other)),
+        }
+    }
+
+    /// Lets the time of a lease begin anew.
+    ///
+    /// # Errors
+    /// [`ValueError::LeaseEnded`]. After [`ValueError::Failed`], the call can be repeated.
+    pub async fn renew_lease(&self, lease: &mut LeaseTerm) -> Result<(), ValueError> {
+        let sent = Clock.boot();
+        match self.read_values(ValueCall::RenewLease(lease.id)).await? {
+            ValueAnswer::Written(ValueOutcome::Leased(_)) => {
+                lease.renewed = sent;
+                Ok(())
+            }
+            other => Err(failure_of(&other)),
+        }
+    }
+
+    /// Ends a lease and deletes its values. Returns the revision of that, or None if it had ended already.
+    ///
+    /// # Errors
+    /// The group refuses it, or does not answer in time.
+    pub async fn end_lease(&self, lease: ValueLeaseId) -> Result<Option<Revision>, ValueError> {
+        match self.change_values(|change| ValueCall::EndLease(change, lease)).await? {
+            ValueAnswer::Written(ValueOutcome::Committed { revision, .. }) => Ok(Some(revision)),
+            ValueAnswer::Written(ValueOutcome::NoLease(_)) => Ok(None),
+            other => Err(failure_of(&other)),
+        }
+    }
+
+    /// Joins the queue of a lock. [`ObjectClient::wait_for_lock`] has to follow. Others can read `data`, such as an
+    /// address, while this contender holds the lock.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::transact`]. An entry whose answer was lost expires by itself.
+    pub async fn contend_for_lock(
+        &self,
+        lock: &str,
+        data: SecretBytes,
+        life: Duration,
+    ) -> Result<Contender, ValueError> {
+        check_lock_name(lock)?;
+        let random = getrandom::u64().map_err(|error| ApiError::pkcs11(CKR_RANDOM_NO_RNG, error))?;
+        let (entry, renewed) = (lock_entry(lock, random), Clock.boot());
+        let committed = self
+            .transact(&Transaction {
+                conditions: vec![(entry.clone(), ValueCondition::IfAbsent)],
+                writes: vec![(
+                    entry.clone(),
+                    Some(ValuePut { data, expiry: Expiry::After(check_life(life)?) }),
+                )],
+            })
+            .await?;
+        let object = committed.objects.first().copied().flatten().ok_or_else(ApiError::unexpected_answer)?;
+        Ok(Contender {
+            entry,
+            token: committed.revision,
+            lease: LeaseTerm { id: object.into(), life, renewed },
+        })
+    }
+
+    /// Waits for a contender's turn, at most for `wait` and until its next renewal, and renews its lease if that is due.
+    /// True if it holds the lock, which it then does for [`LeaseTerm::left`]. A holder calls this too when its renewal is
+    /// due, and so learns whether its entry was changed.
+    ///
+    /// # Errors
+    /// [`ValueError::LockLost`]. After [`ValueError::Failed`], the call can be repeated.
+    pub async fn wait_for_lock(&self, contender: &mut Contender, wait: Duration) -> Result<bool, ValueError> {
+        let mut renewed = contender.lease;
+        if renewed.renews_in().is_zero() {
+            match self.renew_lease(&mut renewed).await {
+                Err(ValueError::LeaseEnded(_)) => return Err(contender.lost()),
+                result => result?,
+            }
+        }
+        let wait_ms =
+            u32::try_from(wait.min(renewed.renews_in()).as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
+        let call = ValueCall::AwaitLock { name: contender.entry.clone(), token: contender.token, wait_ms };
+        match self.read_values(call).await? {
+            ValueAnswer::Turn(LockTurn::Lost) => Err(contender.lost()),
+            ValueAnswer::Turn(turn) => {
+                contender.lease = renewed;
+                Ok(turn == LockTurn::Held && !renewed.left().is_zero())
+            }
+            other => Err(failure_of(&other)),
+        }
+    }
+
+    /// The entry of a lock's holder, whose revision is its token. None if the lock is free.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::list_values`].
+    pub async fn lock_holder(
+        &self,
+        lock: &str,
+        with_data: bool,
+        consistency: Consistency,
+    ) -> Result<Option<ListedValue>, ValueError> {
+        check_lock_name(lock)?;
+        let (prefix, mut after, mut holder) = (lock_entry_prefix(lock), None, None);
+        loop {
+            let page = self.list_values(&prefix, after, with_data, consistency).await?;
+            let entries = page.values.into_iter().filter(|row| {
+                lock_of(&row.name) == Some(lock) && row.details.is_some_and(|it| it.expiry != Expiry::Never)
+            });
+            holder = holder.into_iter().chain(entries).min_by_key(|row: &ListedValue| row.revision);
+            after = page.next;
+            if after.is_none() {
+                return Ok(holder);
+            }
+        }
+    }
+}
+
+fn check_lock_name(lock: &str) -> Result<(), InvalidValue> {
+    if (1..=LOCK_NAME_MAX_BYTES).contains(&lock.len()) {
+        Ok(())
+    } else {
+        Err(InvalidValue::LockName(lock.len()))
+    }
+}
