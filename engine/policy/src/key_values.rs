@@ -89,12 +89,6 @@ impl ValueRequest {
                 released.push(key);
             }
         }
-        // An object with an owner is no value, so these are never withheld.
-        if let Answer::Slot(reply) | Answer::Operator { reply, .. } = answer
-            && let SlotAnswer::Values(values) = &reply.answer
-        {
-            released.extend(values.disclosed().into_iter().map(KeyRef::Object));
-        }
         Ok(released)
     }
 

@@ -114,9 +114,10 @@ pub use smk::{
     RotationAnswer, RotationRequest, SetRecoveryKeys, SmkStatus,
 };
 pub use values::{
-    ChangePage, Consistency, InvalidValue, LOCK_NAME_MAX_BYTES, ListedValue, LockTurn, NameRange, Position,
-    Transaction, Value, ValueAnswer, ValueCall, ValueChange, ValueCondition, ValueDetails, ValuePage,
-    ValuePut, ValueVersion, check_life, check_value_name, lock_entry, lock_entry_prefix, lock_of,
+    ChangePage, Consistency, DisclosedContent, InvalidValue, LOCK_NAME_MAX_BYTES, ListedValue, LockTurn,
+    NameRange, Position, Transaction, Value, ValueAnswer, ValueCall, ValueChange, ValueCondition,
+    ValueDetails, ValuePage, ValuePut, ValueVersion, check_life, check_value_name, lock_entry,
+    lock_entry_prefix, lock_of,
 };
 
 use keyraft_core::domain::{ClusterEpoch, GroupId, MemberId, Release};

@@ -78,13 +78,13 @@ use keyraft_core::events::Event;
 use keyraft_protocol::AuditHead;
 use keyraft_token::Token;
 use parking_lot::{Mutex, RwLock};
-use recording::{fingerprints, uses};
+use recording::{fingerprints, reads, uses};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use task::WriteStatus;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 /// What requests share with the task that writes the audit log.
 pub(crate) struct AuditLog {
@@ -98,6 +98,9 @@ pub(crate) struct AuditLog {
     names: (String, String),
     fingerprints: fingerprints::Fingerprints,
     keys_in_use: RwLock<uses::KeysInUse>,
+    value_reads: Mutex<reads::ValueReads>,
+    /// A transaction takes a permit for each write, so that the queue has room for the results of all that have begun.
+    parts: Arc<Semaphore>,
     /// The list of members that this process has recorded last.
     member_list: Mutex<Option<Record>>,
     /// What the local commands that are connected claim about the person behind sudo.
@@ -142,6 +145,8 @@ impl AuditLog {
             names: (cx.group.to_string(), cx.me.to_string()),
             fingerprints: fingerprints::Fingerprints::new(cx.clone(), keys),
             keys_in_use: RwLock::default(),
+            value_reads: Mutex::default(),
+            parts: Arc::new(Semaphore::new(keyraft_core::limits::AUDIT_PARTS_MAX)),
             member_list: Mutex::default(),
             sudo_users: Mutex::default(),
             queue: Mutex::default(),

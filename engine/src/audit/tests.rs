@@ -215,15 +215,16 @@ fn name_of_a_file_stays_in_the_directory() {
 fn read_of_values_is_labelled_without_the_index_of_objects() {
     let get = ValueCall::Get { name: "db/password".into(), consistency: Consistency::Linearizable };
     let request = ClientRequest::Slot(Box::new(SlotCall::new(SlotRequest::Values(Box::new(get)))));
-    assert_eq!(requests::requested_name(&request).as_deref(), Some("db/password"));
+    assert_eq!(requests::requested_value(&request), Some(("db/password".into(), None)));
 
     let revision = Revision(1);
     let change = |name: &str, value| ValueChange { name: name.into(), revision, value, ends_revision: true };
-    let value = Value { revision, object: ObjectId(7), data: SecretBytes(vec![1].into()) };
+    let value = Value { revision, object: ObjectId(7), data: SecretBytes(vec![1].into()), details: None };
     let changes = vec![change("deleted", None), change("stored", Some(value))];
     let page = SlotAnswer::Values(ValueAnswer::Changes(ChangePage { changes, next: revision.into() }));
     let answer = Answer::Slot(Box::new(SlotReply::new(LogIndex(1), page)));
-    assert_eq!(requests::first_disclosed_name(&answer).as_deref(), Some("stored"));
+    let contents = requests::value_answer(&answer).expect("is about values").contents("");
+    assert_eq!(Vec::from_iter(contents.iter().map(|content| content.name)), ["stored"]);
 }
 
 #[test]

@@ -49,6 +49,14 @@ pub const AUDIT_PAGE_BYTES: u64 = 512 << 10;
 pub const AUDIT_FETCH_WAIT: Duration = Duration::from_secs(6);
 /// The keys of which a member remembers the fingerprint, and that they have signed today.
 pub const AUDIT_KEYS_MAX: usize = 100_000;
+/// Repeated reads of a value are counted for this long.
+pub const AUDIT_READ_PERIOD: Duration = Duration::from_secs(600);
+/// The pairs of a caller and a value whose reads are counted. One more ends the period early.
+pub const AUDIT_READS_MAX: usize = 16_384;
+/// The revisions of one value whose first read by a caller gets a record in one period.
+pub const AUDIT_READ_REVISIONS_MAX: usize = 10;
+/// The writes of the transactions that one member has begun to record. Further transactions wait.
+pub const AUDIT_PARTS_MAX: usize = AUDIT_QUEUE_MAX / 8;
 /// A shorter MAC gets no hash in its record, because trying all values would find it, bytes.
 pub const AUDIT_SIGNATURE_MIN_BYTES: usize = 16;
 

@@ -141,19 +141,36 @@ pub enum ValueAnswer {
     Turn(LockTurn),
 }
 
+/// Says which content of which value is in an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DisclosedContent<'a> {
+    pub name: &'a str,
+    pub object: ObjectId,
+    pub revision: Revision,
+}
+
 impl ValueAnswer {
     /// The data objects whose contents it has.
     pub fn disclosed(&self) -> Vec<ObjectId> {
+        self.contents("").iter().map(|content| content.object).collect()
+    }
+
+    /// The contents that it has. `requested` is the name in a request for one value, which the answer does not repeat.
+    pub fn contents<'a>(&'a self, requested: &'a str) -> Vec<DisclosedContent<'a>> {
+        let content = |name: &'a str, object, revision| DisclosedContent { name, object, revision };
         match self {
-            Self::Value(value) => value.iter().map(|value| value.object).collect(),
+            Self::Value(value) => value.iter().map(|it| content(requested, it.object, it.revision)).collect(),
             Self::Page(page) => {
-                page.values.iter().filter(|row| row.data.is_some()).map(|row| row.object).collect()
+                let rows = page.values.iter().filter(|row| row.data.is_some());
+                rows.map(|row| content(&row.name, row.object, row.revision)).collect()
             }
             Self::Changes(page) => {
-                page.changes.iter().filter_map(|row| Some(row.value.as_ref()?.object)).collect()
+                let puts = page.changes.iter().filter_map(|row| Some((&row.name, row.value.as_ref()?)));
+                puts.map(|(name, value)| content(name, value.object, value.revision)).collect()
             }
             Self::Versions(all) => {
-                all.iter().filter(|row| row.data.is_some()).map(|row| row.object).collect()
+                let rows = all.iter().filter(|row| row.data.is_some());
+                rows.map(|row| content(requested, row.object, row.revision)).collect()
             }
             Self::Written(_) | Self::TooOld(_) | Self::Foreign(_) | Self::Turn(_) => Vec::new(),
         }

@@ -4,7 +4,8 @@ mod answers;
 mod transaction; // transactions, and the checks of their sizes
 
 pub use answers::{
-    ChangePage, ListedValue, LockTurn, Value, ValueAnswer, ValueChange, ValueDetails, ValuePage, ValueVersion,
+    ChangePage, DisclosedContent, ListedValue, LockTurn, Value, ValueAnswer, ValueChange, ValueDetails,
+    ValuePage, ValueVersion,
 };
 pub use transaction::{InvalidValue, Transaction, ValuePut, check_life, check_value_name};
 

@@ -115,6 +115,9 @@ pub struct Record {
     pub share_heads: BTreeMap<String, String>,
     /// The hash of the previous record, hexadecimal. Zeros in the first.
     pub prev: String,
+    /// What differs between the writes of a transaction. Each becomes a record of its own before it is queued.
+    #[serde(skip)]
+    pub parts: Vec<Self>,
 }
 
 impl Record {
@@ -139,6 +142,19 @@ impl Record {
     pub fn with(mut self, name: &str, value: impl Display) -> Self {
         self.set(name, value);
         self
+    }
+
+    /// A record for each of its parts, or itself if it has none.
+    pub(crate) fn split(mut self) -> impl Iterator<Item = Self> {
+        let parts = std::mem::take(&mut self.parts);
+        let complete = |Self { action, label, objects, detail, mut details, .. }| {
+            details.extend(self.details.clone());
+            let mut record = Self { action, label, objects, detail, details, ..self.clone() };
+            self.detail.iter().for_each(|detail| record.add_detail(detail));
+            record
+        };
+        let parts = Vec::from_iter(parts.into_iter().map(complete));
+        parts.is_empty().then_some(self).into_iter().chain(parts)
     }
 
     pub(crate) fn with_all(self, details: AuditDetails) -> Self {

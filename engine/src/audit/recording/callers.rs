@@ -45,6 +45,8 @@ impl AuditLog {
     /// Like a use, and in a share of its own, so that these records cannot displace those of real changes.
     fn record_refusal(&self, who: Principal, mut record: Record, failure: &ApiError) {
         (record.who, record.share) = (who.0, Some(share::OTHER.into()));
+        // One record stands for a whole transaction.
+        record.parts = Vec::new();
         record.set_failure(failure);
         self.add_label(&mut record);
         self.enqueue_record(Class::Use, record);
@@ -94,13 +96,20 @@ impl AuditLog {
     }
 
     pub(crate) fn add_person(&self, caller: &Caller, record: &mut Record) {
+        (record.login_uid, record.sudo_user) = self.person(caller);
+    }
+
+    /// The login uid of a local caller, and the user that it claims to be behind sudo.
+    pub(super) fn person(&self, caller: &Caller) -> (Option<u32>, Option<String>) {
         // All processes outside of the member's PID namespace have the id 0.
-        let Caller::Local { pid: Some(pid @ 1..), .. } = caller else { return };
-        record.login_uid = bounded_read::text(format!("/proc/{pid}/loginuid"), TEXT_MAX_BYTES)
+        let Caller::Local { pid: Some(pid @ 1..), .. } = caller else { return (None, None) };
+        let login_uid = bounded_read::text(format!("/proc/{pid}/loginuid"), TEXT_MAX_BYTES)
             .ok()
             .and_then(|text| parse_login_uid(&text));
-        record.sudo_user =
-            self.sudo_users.lock().values().find(|(of, _)| of == caller).map(|(_, name)| name.clone());
+        (
+            login_uid,
+            self.sudo_users.lock().values().find(|(of, _)| of == caller).map(|(_, name)| name.clone()),
+        )
     }
 }
 
@@ -153,15 +162,15 @@ impl AuditLog {
         self.record_own(fields.iter().fold(record, |record, (name, value)| record.with(name, value)));
     }
 
-    /// Records that the time of deleted objects has ended.
-    pub fn audit_expiry(&self, mut expired: Vec<(PartitionId, ObjectId)>) {
+    /// Records that the time of deleted objects or of values has ended.
+    pub fn audit_expiry(&self, action: &'static str, mut expired: Vec<(PartitionId, ObjectId)>) {
         expired.sort_unstable();
         let partitions = expired.chunk_by(|a, b| a.0 == b.0);
         for part in partitions.flat_map(|all| all.chunks(limits::OBJECTS_PER_PARTITION_CHANGE_MAX)) {
             let (partition, objects) =
                 (self.shown_partition(part[0].0), part.iter().map(|(_, id)| *id).collect());
             let share = Some(super::uses::share_of(partition.as_deref()));
-            self.record_own(Record { partition, objects, share, ..Record::new("key expire") });
+            self.record_own(Record { partition, objects, share, ..Record::new(action) });
         }
     }
 

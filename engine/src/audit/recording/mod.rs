@@ -3,8 +3,10 @@
 pub(crate) mod callers; // records without an executed request
 pub(crate) mod fingerprints; // the fingerprints of the keys in records
 pub(crate) mod origins; // which records show that a key came into the group, or left it
+pub(crate) mod reads; // which reads of values are recorded, and which are counted (pure)
 pub(crate) mod requests; // what is recorded about each request (pure)
-pub(crate) mod uses; // which uses are recorded, and which keys have signed // forbidden requests, logins by certificate, and messages
+pub(crate) mod uses; // which uses are recorded, and which keys have signed
+mod values; // what is recorded about changes of values and leases (pure)
 
 use std::sync::atomic::Ordering;
 
@@ -13,16 +15,19 @@ use keyraft_core::domain::{AuditFull, Fingerprint, GroupOption, MemberId, Object
 use keyraft_policy::{Admitted, Caller, ValueRequest};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ApprovalCall, AuditDetails, ClientRequest, FailureKind, JoinAnswer,
-    JoinRequest, KeyRef, SlotAnswer, SlotCall,
+    JoinRequest, KeyRef, SlotCall, ValueAnswer,
 };
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{AuditLog, Class, Record, share};
 use crate::audit;
+use crate::context::internal;
 use crate::telemetry::step_ended;
 use fingerprints::UnknownKey;
+use reads::Reader;
 use requests::{
-    attempted_use, called_partition, first_disclosed_name, generates_key, partition_change, requested_name,
-    slot_request,
+    attempted_use, called_partition, generates_key, partition_change, requested_value, slot_request,
+    value_answer,
 };
 use uses::{Signing, share_of};
 
@@ -31,7 +36,9 @@ use uses::{Signing, share_of};
 pub struct AuditedRequest {
     pub(super) description: Option<(Class, Record)>,
     values: Option<ValueRequest>,
-    value_name: Option<String>,
+    requested: Option<(String, Option<u32>)>,
+    /// Keeps room in the queue for the results of a transaction.
+    room: Option<OwnedSemaphorePermit>,
     partition: PartitionId,
     attempted: Option<(&'static str, Option<ObjectId>)>,
     pub(super) signing: Option<Signing>,
@@ -51,6 +58,7 @@ impl AuditLog {
         let fingerprint =
             call.filter(|_| is_recorded).map_or(Ok(None), |call| self.session_fingerprint(call));
         let mut description = self.describe(request, is_recorded);
+        let mut room = None;
         if let Some((class, record)) = &mut description {
             record.who.clone_from(&client.who().0);
             record.fingerprint = fingerprint.clone().unwrap_or_default();
@@ -66,6 +74,11 @@ impl AuditLog {
             if *class == Class::Change {
                 let until = self.cx.clock.now() + request.time_left();
                 step_ended("receive");
+                if let Ok(parts @ 2..) = u32::try_from(record.parts.len()) {
+                    let permit =
+                        async { self.parts.clone().acquire_many_owned(parts).await.map_err(internal) };
+                    room = Some(self.cx.run_until(until, Box::pin(permit)).await?);
+                }
                 let position = self.enqueue_intent(record);
                 if generates_key(request) && !self.stops_without_audit() {
                     self.deferred_intent.fetch_max(position.unwrap_or(0), Ordering::Relaxed);
@@ -80,7 +93,8 @@ impl AuditLog {
         Ok(AuditedRequest {
             description,
             values: ValueRequest::of(client.caller(), request),
-            value_name: requested_name(request),
+            requested: requested_value(request),
+            room,
             partition,
             signing,
             unknown_key: fingerprint.err(),
@@ -96,8 +110,16 @@ impl AuditLog {
         by: MemberId,
         mut result: ApiResult<Answer>,
     ) -> ApiResult<Answer> {
-        let AuditedRequest { description, values, value_name, partition, attempted, signing, unknown_key } =
-            audited;
+        let AuditedRequest {
+            description,
+            values,
+            requested,
+            room,
+            partition,
+            attempted,
+            signing,
+            unknown_key,
+        } = audited;
         unknown_key.inspect(|key| key.withhold(&mut result));
         let who = client.who();
         let lacks_grant = result
@@ -132,12 +154,57 @@ impl AuditLog {
                 step_ended("audit-result");
             }
         }
+        drop(room);
         let mut answer = self.release_signature(signing, result)?;
-        if let Some(values) = values {
-            let name = value_name.or_else(|| first_disclosed_name(&answer));
-            self.release_values(client, partition, (values, name), by, &mut answer).await?;
+        if let Some(values) = value_answer(&answer) {
+            self.record_read(client, partition, requested.unwrap_or_default(), by, values).await?;
+        } else if let Some(values) = values {
+            self.release_values(client, partition, values, by, &mut answer).await?;
         }
         Ok(answer)
+    }
+
+    /// Records or counts the contents in an answer about values. An error if the caller must not get them.
+    async fn record_read(
+        &self,
+        client: &Admitted<'_>,
+        partition: PartitionId,
+        (name, version): (String, Option<u32>),
+        by: MemberId,
+        answer: &ValueAnswer,
+    ) -> ApiResult<()> {
+        let contents = answer.contents(&name);
+        if contents.is_empty() {
+            return Ok(());
+        }
+        self.check_may_record()?;
+        let (login_uid, sudo_user) = self.person(client.caller());
+        let (who, partition) = (client.who().0.clone(), self.shown_partition(partition));
+        // A program that reads a value does not wait for the disk, unless the group stops rather than lose a record.
+        let waits = self.stops_without_audit();
+        let enqueue = |mut record: Record| {
+            if let Some(version) = version {
+                record = record.with_detail(format!("version {version}")).with("version", version);
+            }
+            record.executed_by = (by != self.cx.me).then(|| by.to_string());
+            self.enqueue_record(if waits { Class::Change } else { Class::Use }, record)
+        };
+        let (reader, is_strict) =
+            (Reader { who, login_uid, sudo_user, partition }, waits || version.is_some());
+        let position = self.value_reads.lock().note(&reader, &contents, is_strict, enqueue);
+        if self.value_reads.lock().is_full() {
+            self.record_repeated_reads();
+        }
+        if waits && !self.wait_until_synced(position).await && self.stops_without_audit() {
+            return Err(self.not_written());
+        }
+        Ok(())
+    }
+
+    /// Ends the period in which repeated reads of values are counted.
+    pub(super) fn record_repeated_reads(&self) {
+        let reads = std::mem::take(&mut *self.value_reads.lock());
+        reads.into_records().for_each(|record| _ = self.enqueue_record(Class::Use, record));
     }
 
     /// Takes the values that a caller does not get out of its answer, and records the others.
@@ -145,7 +212,7 @@ impl AuditLog {
         &self,
         client: &Admitted<'_>,
         partition: PartitionId,
-        (request, name): (ValueRequest, Option<String>),
+        request: ValueRequest,
         by: MemberId,
         answer: &mut Answer,
     ) -> ApiResult<()> {
@@ -160,7 +227,6 @@ impl AuditLog {
             }
             record.executed_by = (by != self.cx.me).then(|| by.to_string());
             self.add_label(&mut record);
-            name.iter().for_each(|name| record.set_label(name));
             self.enqueue_record(class, record)
         };
         let certificate = self.cx.state.read(|state| client.caller().certificate(state));
@@ -173,10 +239,7 @@ impl AuditLog {
         let mut recorded = self.check_may_record();
         if recorded.is_ok() {
             // A TLS server reads a session object in each handshake, which must not wait for the disk.
-            // Neither does a program that reads a value, unless the group stops rather than lose a record.
-            let is_of_values = matches!(&*answer, Answer::Slot(reply) | Answer::Operator { reply, .. } if matches!(reply.answer, SlotAnswer::Values(_)));
-            let waits = keys.iter().any(|key| matches!(key, KeyRef::Object(_)))
-                && (!is_of_values || self.stops_without_audit());
+            let waits = keys.iter().any(|key| matches!(key, KeyRef::Object(_)));
             // Only callers that wait cannot fill the part of the queue that is reserved for changes.
             let position = enqueue(if waits { Class::Change } else { Class::Use }, &keys, None);
             if waits && !self.wait_until_synced(position).await && self.stops_without_audit() {

@@ -3,12 +3,13 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+use super::values;
 use crate::audit::chain::record::{Class, Outcome, Record, sha256_hex};
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::input_lengths::mac_bytes;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, ManagementChange, Mechanism, Name, ObjectId, PartitionChange, PartitionId,
-    UseKind, ValueOutcome, pkcs11_names,
+    UseKind, pkcs11_names,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_owner;
@@ -110,22 +111,20 @@ pub fn generates_key(request: &ClientRequest) -> bool {
     )
 }
 
-/// The name in a get of a value. Reads of values do not wait for the index of objects, which may lack the label.
-pub fn requested_name(request: &ClientRequest) -> Option<String> {
-    let ValueCall::Get { name, .. } = group_request(request)?.values()? else { return None };
-    Some(name.clone())
+/// The name in a read of one value, and the version if it asks for one. Reads of values do not wait for the index of
+/// objects, which may lack the label.
+pub fn requested_value(request: &ClientRequest) -> Option<(String, Option<u32>)> {
+    let call = group_request(request)?.values()?;
+    if let ValueCall::Versions { name, version, .. } = call {
+        return Some((name.clone(), *version));
+    }
+    let ValueCall::Get { name, .. } = call else { return None };
+    Some((name.clone(), None))
 }
 
-/// The name of the first value whose content is in a page of a listing or a watch.
-pub fn first_disclosed_name(answer: &Answer) -> Option<String> {
+pub fn value_answer(answer: &Answer) -> Option<&ValueAnswer> {
     let (Answer::Slot(reply) | Answer::Operator { reply, .. }) = answer else { return None };
-    if let SlotAnswer::Values(ValueAnswer::Page(page)) = &reply.answer {
-        page.values.iter().find(|row| row.data.is_some()).map(|row| row.name.clone())
-    } else if let SlotAnswer::Values(ValueAnswer::Changes(page)) = &reply.answer {
-        page.changes.iter().find(|row| row.value.is_some()).map(|row| row.name.clone())
-    } else {
-        None
-    }
+    if let SlotAnswer::Values(answer) = &reply.answer { Some(answer) } else { None }
 }
 
 pub fn describe_call(call: &SlotCall, uses: bool) -> Description {
@@ -187,19 +186,8 @@ pub fn add_answer(record: &mut Record, answer: &Answer) {
             record.outcome = Outcome::Refused;
             add_result(record, "exists", "not created: a name is in use");
         }
-    } else if let SlotAnswer::Values(ValueAnswer::Written(outcome)) = reply.answer {
-        match outcome {
-            ValueOutcome::Changed { revision, object } => {
-                record.objects.push(object);
-                record.add_detail(format!("revision {revision}"));
-                record.set("revision", revision);
-            }
-            ValueOutcome::Absent => add_result(record, "absent", "there is no such value"),
-            ValueOutcome::ConditionFailed(_) => {
-                record.outcome = Outcome::Refused;
-                add_result(record, "differs", "the condition does not hold");
-            }
-        }
+    } else if let SlotAnswer::Values(ValueAnswer::Written(outcome)) = &reply.answer {
+        values::add_outcome(record, outcome);
     } else if let SlotAnswer::Ticket(ticket) = &reply.answer
         && ticket.pin.is_none()
     {
@@ -282,12 +270,7 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
             let record = Record::new("key restore").with("source_objects", ids.join(" "));
             change(record.with_detail(format!("of the deleted {}", ids.join(" and "))))
         }
-        SlotRequest::Values(call) => {
-            let ValueCall::Write { name, data, .. } = &**call else { return None };
-            let mut record = Record::new(if data.is_some() { "value put" } else { "value delete" });
-            record.set_label(name);
-            Some((Class::Change, record))
-        }
+        SlotRequest::Values(call) => change(values::describe(call)?),
         SlotRequest::Info
         | SlotRequest::Partitions
         | SlotRequest::AwaitMembers
@@ -329,7 +312,7 @@ fn add_backup(record: &mut Record, backup: &BackupSummary) {
 }
 
 /// Says what became of a request that has no error, in a word for programs and a text for people.
-fn add_result(record: &mut Record, word: &str, text: impl Display) {
+pub(super) fn add_result(record: &mut Record, word: &str, text: impl Display) {
     record.set("result", word);
     record.add_detail(text);
 }

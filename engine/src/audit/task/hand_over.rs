@@ -60,6 +60,7 @@ impl AuditLog {
     pub(super) async fn close_for_removal(&self) -> bool {
         self.status.write().is_taken = false;
         self.status.write().leaving_since = Some(self.cx.clock.now());
+        self.record_repeated_reads();
         self.record_own(Record::new(MEMBER_LEAVE));
         let is_written = self.write_waiting_records().await;
         self.publish_last_head().await;

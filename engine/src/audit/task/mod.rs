@@ -332,13 +332,21 @@ impl AuditLog {
                 }
             }
         };
+        let count_reads = async {
+            loop {
+                sleep(limits::AUDIT_READ_PERIOD).await;
+                self.record_repeated_reads();
+            }
+        };
         tokio::select! {
             () = write => {}
+            () = count_reads => {}
             () = publish => {}
             () = self.delete_old_files() => {}
             () = Box::pin(self.keep_former_logs()) => {}
         }
         self.status.write().is_closed = true;
+        self.record_repeated_reads();
         self.record_own(Record::new(super::recording::callers::MEMBER_STOP));
         if !self.write_queue(&disk).await {
             error!(
@@ -361,14 +369,18 @@ impl AuditLog {
 // Hands records to the writer, waits until they are on disk, and says why they are not.
 
 impl AuditLog {
-    /// Returns the record's position for [`Self::wait_until_synced`], or None if it is lost.
+    /// Returns the record's position for [`Self::wait_until_synced`], or None if it or one of its parts is lost.
     pub(crate) fn enqueue_record(&self, class: Class, record: Record) -> Option<u64> {
-        let record = self.stamped(record);
+        let records = self.stamped(record).split();
         let mut queue = self.queue.lock();
         if queue.is_empty() {
             self.queued.notify_one();
         }
-        queue.push(class, record)
+        let mut position = Some(0);
+        for record in records {
+            position = position.and(queue.push(class, record));
+        }
+        position
     }
 
     /// Queues the first record of a change. It is written before the change, so that a crash cannot leave one without it.

@@ -224,7 +224,7 @@ impl Objects {
             debug!(%failure, "the expiry of deleted objects is repeated");
         }
         self.cx.state.read(|state| due.retain(|(_, id)| state.deleted().kept(*id).is_none()));
-        self.audit.audit_expiry(due);
+        self.audit.audit_expiry("key expire", due);
     }
 }
 
