@@ -5,7 +5,7 @@ use super::{
     RequestState, State, malformed,
 };
 use crate::objects::writer::ObjectWriter;
-use crate::values::DataBefore;
+use crate::values::changes::DataBefore;
 use keyraft_core::domain::{
     ClientRole, GroupOption, KeyIssuer, LogIndex, OperatorRole, PartitionId, Principal,
 };
@@ -109,6 +109,12 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::RetireLabels(author, labels) => state.retire_labels(&author, labels),
         Command::Finalize { finalizations } => state.finalize(index, finalizations),
         Command::AgeKept { since, elapsed_ms } => Ok(state.age_kept(since, elapsed_ms)),
+        Command::RenewLease(author, lease) => {
+            state.check_role(&author.who, author.partition, ClientRole::Officer)?;
+            Ok(state.renew_lease(&author, lease))
+        }
+        Command::ExpireLeases(at, due) => Ok(state.expire_leases(at, &due)),
+        Command::DropEarlierContents => Ok(state.drop_earlier_contents()),
         Command::SetOption(option) => state.set_option(index, option),
         // A group without partitions has no old PINs, so its entry never means one.
         Command::ChangePin {

@@ -40,7 +40,7 @@ mod smk; // generations of the SMK, and locked groups
 pub mod store; // what Raft needs of a store
 #[cfg(test)]
 mod tests; // scripts and properties
-mod values; // puts, deletes and revisions
+mod values; // transactions, revisions, leases and earlier contents
 
 pub use access::clients::{Applications, ClientExpiry, ClientExpiryKind, Clients};
 pub use access::kmip_authority::KmipAuthorityChange;
@@ -68,7 +68,11 @@ pub use smk::lock_change::{AnswerId, Ceremony, LockChange, LockRejection, Tagged
 pub use smk::recovery_keys::{RecoveryChange, RecoveryInstallation};
 pub use smk::rotation::Rotation;
 pub use smk::rotation_change::{ClonedFor, Installation, MemberCopy, RotationChange, Smk};
-pub use values::{DataChange, DataObject, Revisions, ValueAction, ValueWrite};
+pub use values::changes::{DataChange, DataObject};
+pub use values::earlier::{EarlierContent, EarlierContents};
+pub use values::leases::{LeaseChange, ValueLease, ValueLeases};
+pub use values::revisions::Revisions;
+pub use values::writes::{ValueAction, ValueStep, ValueTransaction, ValueWrite};
 
 pub use keyraft_core::{
     bounded_read, clock, codec, domain, events, free_space, group_size, limits, mutant, simulation,
@@ -222,6 +226,8 @@ pub struct State {
     key_uses: std::sync::Arc<smk::key_uses::KeyUses>,
     backups: objects::backups::Backups,
     revisions: Revisions,
+    leases: ValueLeases,
+    earlier: EarlierContents,
 
     access: Access,
     operator_limits: access::operators::OperatorLimits,
@@ -452,18 +458,6 @@ impl State {
             }
             _ => BTreeSet::new(),
         }
-    }
-
-    /// The envelopes that this state refers to, which a checkpoint of it must keep: one for each existing or kept
-    /// object, ascending by id.
-    pub fn contents(&self) -> impl Iterator<Item = ContentKey> {
-        self.contents_after(None)
-    }
-
-    /// True if [`State::contents`] includes this envelope.
-    pub fn has_content(&self, content: ContentKey) -> bool {
-        self.objects.get(&content.object).is_some_and(|object| object.content == content)
-            || self.deleted.kept(content.object).is_some_and(|kept| kept.content == content)
     }
 }
 

@@ -3,7 +3,9 @@
 use keyraft_core::domain::ObjectClass;
 use keyraft_core::limits::{CHECKPOINT_LOG_BYTES, CHECKPOINT_LOG_MIN_BYTES, DISK_FULL_BYTES};
 use keyraft_state::store::DiskUse;
-use keyraft_state::{Command, NewObject, ObjectChange, RotationChange, State, ValueAction, ValueWrite};
+use keyraft_state::{
+    Command, NewObject, ObjectChange, RotationChange, State, ValueAction, ValueStep, ValueWrite,
+};
 
 /// What a revocation adds to an object, with a short reason.
 const REVOCATION_BYTES: usize = 512;
@@ -29,7 +31,11 @@ pub(super) fn growth_of(command: &Command, state: &State) -> Growth {
             | ObjectChange::Value(ValueWrite {
                 action: ValueAction::Delete(..) | ValueAction::Nothing(_),
                 ..
-            }) => Growth::Slight,
+            })
+            | ObjectChange::Lease(_) => Growth::Slight,
+            ObjectChange::Transact(all) if !all.writes().any(|step| matches!(step, ValueStep::Put(..))) => {
+                Growth::Slight
+            }
             ObjectChange::Restrict { .. } | ObjectChange::RestrictProtected { .. } => Growth::Replaces,
             ObjectChange::Replace(new) if is_small_change(new, state) => Growth::Replaces,
             _ => Growth::Adds,

@@ -220,7 +220,11 @@ impl Consensus {
         let (_waiting, answered) = oneshot::channel::<()>();
         let settled = match command {
             // The proposer's thread may be scheduled late, and has no second entry that could join the next batch.
-            Command::ChangeObjects { change: ObjectChange::Value(_), .. } => committed.clone().boxed(),
+            Command::ChangeObjects {
+                change: ObjectChange::Value(_) | ObjectChange::Transact(_) | ObjectChange::Lease(_),
+                ..
+            }
+            | Command::RenewLease(..) => committed.clone().boxed(),
             _ => answered.map(drop).boxed(),
         };
         let queued = self.inner.proposals.queue.send(Proposal { command, term, responder, settled }).await;

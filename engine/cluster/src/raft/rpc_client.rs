@@ -12,7 +12,7 @@ use crate::blocking;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt};
 use keyraft_core::codec::CodecError;
-use keyraft_core::domain::{ContentKey, Envelope, MemberId, ObjectId};
+use keyraft_core::domain::{ContentKey, Envelope, MemberId};
 use keyraft_core::limits::{
     APPEND, APPEND_MAX_BYTES, COMMIT_NOTICE_DELAY, SNAPSHOT_CHUNK, SNAPSHOT_CHUNK_MAX_BYTES,
 };
@@ -474,7 +474,7 @@ impl SnapshotSender<'_> {
             let contents = reading.await.map_err(|e| StreamingError::Unreachable(Unreachable::new(&e)))?;
             let contents = contents.map_err(lost_content)?;
             let Some((last, _)) = contents.last() else { break };
-            reading = read_after(Some(last.object));
+            reading = read_after(Some(*last));
             let offset = sent;
             sent += contents.len() as u64;
             if let Some(ended) = self.send_part(Part::Contents { offset, contents }, SNAPSHOT_CHUNK).await? {
@@ -513,11 +513,14 @@ impl SnapshotSender<'_> {
     }
 }
 
-/// The envelopes of the objects after `last` that fit into one chunk. Empty at the end. The error describes the envelope
+/// The envelopes after `last` that fit into one chunk. Empty at the end. The error describes the envelope
 /// that cannot be read.
-fn read_chunk(snapshot: &Snapshot, last: Option<ObjectId>) -> Result<Vec<(ContentKey, Envelope)>, String> {
+fn read_chunk(snapshot: &Snapshot, last: Option<ContentKey>) -> Result<Vec<(ContentKey, Envelope)>, String> {
     let (mut contents, mut bytes) = (Vec::new(), 0);
-    for key in snapshot.checkpoint.state.contents_after(last) {
+    let (state, object) = (&snapshot.checkpoint.state, last.map(|last| last.object));
+    let of_same_object =
+        object.into_iter().flat_map(|object| state.contents_of(object)).filter(|key| Some(*key) > last);
+    for key in of_same_object.chain(state.contents_after(object)) {
         let envelope = match snapshot.content(key) {
             Ok(Some(envelope)) => envelope,
             Ok(None) => return Err(format!("the content of object {key} is missing in the store")),

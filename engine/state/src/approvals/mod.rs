@@ -220,6 +220,7 @@ impl State {
             A::Delete(name, _)
             | A::ForceDelete(name, _)
             | A::Modify(name, _)
+            | A::ChangeValues(name, _)
             | A::Use(name, _)
             | A::SetPin(name, _) => {
                 let (partition, _) = self.partitions.named(&name)?;

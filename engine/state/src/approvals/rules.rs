@@ -14,8 +14,8 @@ use keyraft_core::limits;
 use super::StepId;
 use crate::command::FIRST_VERSION;
 use crate::{
-    ApprovalRejection, Approvals, Authorship, Command, DeletionKind, LockChange, ObjectChange, PinChange,
-    Rejection, RotationChange, State, ValueAction, malformed,
+    ApprovalRejection, Approvals, Authorship, Command, DeletionKind, LeaseChange, LockChange, ObjectChange,
+    PinChange, Rejection, RotationChange, State, ValueAction, malformed,
 };
 
 /// Approval rules of a group.
@@ -92,6 +92,7 @@ impl State {
             A::Delete(name, _)
             | A::ForceDelete(name, _)
             | A::Modify(name, _)
+            | A::ChangeValues(name, _)
             | A::Use(name, _)
             | A::SetPin(name, _)
             | A::Partition(name, _) => BTreeMap::from_iter(self.approvals.rule_named(name)),
@@ -318,6 +319,13 @@ impl State {
                             ValueAction::Nothing(_) => None,
                         }
                     }
+                    O::Transact(transaction) => {
+                        A::of_values(partition, transaction.existing_objects()).filter(|_| is_operator)
+                    }
+                    O::Lease(LeaseChange::End(lease, _)) => {
+                        A::of_values(partition, self.guarded_values_of(*lease)).filter(|_| is_operator)
+                    }
+                    O::Lease(LeaseChange::Grant(..)) => None,
                     O::Create { .. } | O::CreateRecorded { .. } | O::Restore { .. } | O::Value(_) => None,
                 }
             }
@@ -367,6 +375,7 @@ impl State {
             C::ReserveIds { .. } | C::CompareFailed { .. } | C::Finalize { .. } | C::AgeKept { .. } => None,
             C::RecordBackup(_) | C::RecordOrigins(_) | C::RemoveClient { .. } | C::Approval(..) => None,
             C::ReplaceAuthority(_) | C::ChangeKmipAuthority(_) | C::ConfirmRevocations { .. } => None,
+            C::RenewLease(..) | C::ExpireLeases(..) | C::DropEarlierContents => None,
             // The command within it is checked by itself.
             C::Once(..) | C::Issued(..) => None,
         }

@@ -12,7 +12,7 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     AddressChange, ApplicationName, ClusterEpoch, ContentKey, Envelope, Fingerprint, Generation, GroupId,
     InviteId, KeyAlgorithm, LeaveReason, LogIndex, MemberId, MemberInfo, ObjectClass, ObjectId, PartitionId,
-    Principal, RequestId, Role, Version,
+    Principal, RequestId, Role, ValueLeaseId, Version,
 };
 use keyraft_core::domain::{FeatureLevel, ServingRole};
 use keyraft_core::domain::{GroupOption, ManagementChange, Name, Options};
@@ -170,6 +170,12 @@ pub enum Command {
         /// The time since then, by a monotonic clock.
         elapsed_ms: u64,
     },
+    /// Lets the time of a lease begin anew.
+    RenewLease(Author, ValueLeaseId),
+    /// Ends leases whose time has passed since these entries, unless they were renewed. The time is the primary's.
+    ExpireLeases(UnixMillis, Vec<(ValueLeaseId, LogIndex)>),
+    /// Drops the earlier contents of all values, because a full disk has refused a change.
+    DropEarlierContents,
     /// Records a backup whose file is complete.
     RecordBackup(keyraft_core::domain::BackupPoint),
     /// Records objects that were restored from a backup, each with the id that it first had.
@@ -305,6 +311,10 @@ pub enum ObjectChange {
         /// True if it is locked, and the last one was not.
         locks: bool,
     },
+    /// Like Value, for several values at once.
+    Transact(crate::ValueTransaction),
+    /// Grants or ends a lease of values.
+    Lease(crate::LeaseChange),
 }
 
 /// How a deletion was requested. The order of the variants is the log format.
@@ -358,7 +368,12 @@ impl Command {
             self,
             Self::ReserveIds { .. }
                 | Self::Finalize { .. }
-                | Self::ChangeObjects { change: ObjectChange::Value(_), .. }
+                | Self::RenewLease(..)
+                | Self::ExpireLeases(..)
+                | Self::ChangeObjects {
+                    change: ObjectChange::Value(_) | ObjectChange::Transact(_) | ObjectChange::Lease(_),
+                    ..
+                }
         ) || !self.new_objects().is_empty()
     }
 
@@ -495,7 +510,7 @@ pub enum RequestState {
     Differs(ObjectId),
     /// A change without objects was applied.
     Applied,
-    /// A put or a delete of a value has ended.
+    /// A change of values or leases has ended.
     Value(keyraft_core::domain::ValueOutcome),
 }
 

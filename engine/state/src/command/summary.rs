@@ -43,9 +43,19 @@ impl fmt::Display for Command {
             Self::ChangeObjects { request, change: ObjectChange::Restore { deleted, .. }, .. } => {
                 write!(f, "Restore {} {deleted:?}", request.id)
             }
-            Self::ChangeObjects { request, change: ObjectChange::Value(_), .. } => {
+            Self::ChangeObjects {
+                request,
+                change: ObjectChange::Value(_) | ObjectChange::Transact(_),
+                ..
+            } => {
                 write!(f, "WriteValue {}", request.id)
             }
+            Self::ChangeObjects { request, change: ObjectChange::Lease(change), .. } => {
+                write!(f, "Lease {} {change:?}", request.id)
+            }
+            Self::RenewLease(_, lease) => write!(f, "{entry} {lease}"),
+            Self::ExpireLeases(_, leases) => write!(f, "{entry} {}", leases.len()),
+            Self::DropEarlierContents => f.write_str(entry),
             Self::AgeKept { elapsed_ms, .. } => write!(f, "AgeKept {elapsed_ms} ms"),
             Self::SetOption(option) => write!(f, "SetOption {option:?}"),
             Self::ChangePin { author: Authorship::Checked(author), role, .. } => {

@@ -15,13 +15,17 @@ use std::time::Duration;
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    ContentKey, Feature, LogIndex, ObjectClass, ObjectId, PartitionId, Principal, QuotaUsage, RequestId,
+    ContentKey, Expiry, Feature, LogIndex, ObjectClass, ObjectId, PartitionId, Principal, QuotaUsage,
+    RequestId,
 };
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{Author, DeletionKind, Effects, Object, PartitionRejection, Phase, Placement, Rejection, State};
+use crate::{
+    Author, DeletionKind, EarlierContent, Effects, Object, PartitionRejection, Phase, Placement, Rejection,
+    State,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deleted {
@@ -92,11 +96,8 @@ impl Deleted {
         self.marks
     }
 
-    /// How long after the timer's last step the next one is due. None while nothing is kept.
-    pub fn next_aging(&self) -> Option<Duration> {
-        let (first, _) = self.kept.by_expiry.get_min()?;
-        let left = first.unwrap_or(0).saturating_sub(self.timer_ms);
-        Some(Duration::from_millis(left).min(limits::KEPT_AGING_INTERVAL))
+    pub(crate) fn timer_ms(&self) -> u64 {
+        self.timer_ms
     }
 
     /// The kept objects that a step of the timer by this time may drop.
@@ -118,19 +119,6 @@ impl Deleted {
     pub(crate) fn begin_restore(&mut self, id: ObjectId, request: RequestId) {
         self.kept.update(id, |row| row.restoring = Some(request));
     }
-
-    /// Ends a creation, in case it is a restore.
-    pub(crate) fn finish_restore(&mut self, request: RequestId, is_done: bool) {
-        let kept = &mut self.kept;
-        let restored = kept.restoring.range((request, ObjectId(0))..=(request, ObjectId(u64::MAX)));
-        for id in Vec::from_iter(restored.map(|(_, id)| *id)) {
-            if is_done {
-                kept.remove(id);
-            } else {
-                kept.update(id, |row| row.restoring = None);
-            }
-        }
-    }
 }
 
 /// The last entries that have changed the kept objects in a way that members act on.
@@ -147,33 +135,6 @@ pub struct KeptMarks {
 impl State {
     pub fn deleted(&self) -> &Deleted {
         &self.deleted
-    }
-
-    /// What the existing and the kept objects take on a disk, bytes. The size of an object that was last written before
-    /// the group had partitions is unknown.
-    pub fn live_bytes(&self) -> u64 {
-        let placed: u64 = self.partitions.iter().map(|(id, _)| self.partition_usage(id).bytes).sum();
-        let kept = self.deleted.kept.usage(&Scope::Group, Pool::ALL);
-        let objects = self.objects.len() as u64 + kept.objects;
-        placed + kept.bytes + objects * keyraft_core::limits::OBJECT_OVERHEAD_BYTES
-    }
-
-    /// Like [`State::contents`], but only those of objects with an id above `last`.
-    pub fn contents_after(&self, last: Option<ObjectId>) -> impl Iterator<Item = ContentKey> {
-        let mut existing = self.objects_after(last).map(|(_, row)| row.content).peekable();
-        let mut kept = self.deleted.kept_after(last).map(|row| row.content).peekable();
-        std::iter::from_fn(move || {
-            let next = *existing.peek().into_iter().chain(kept.peek()).min()?;
-            existing.next_if_eq(&next);
-            kept.next_if_eq(&next);
-            Some(next)
-        })
-    }
-
-    /// The length of [`State::contents`].
-    pub fn content_count(&self) -> usize {
-        let in_both = self.pending_objects().filter(|(id, _)| self.deleted.kept(*id).is_some()).count();
-        (self.objects.len() + self.deleted.kept.rows.len()).saturating_sub(in_both)
     }
 
     /// Checks that the bounds of kept objects allow the deletion of all of these.
@@ -202,7 +163,7 @@ impl State {
         let (mut table, is_manual) = (self.deleted.kept.clone(), kind != DeletionKind::Ordinary);
         let has_finality = self.supports(Feature::Finality);
         let keys = |table: &KeptTable| table.usage(&Scope::Group, &[Pool::Keys]).objects;
-        let mut expected_keys = keys(&table);
+        let (mut expected_keys, mut evicted, mut earlier) = (keys(&table), Vec::new(), self.earlier.clone());
         for (id, object) in ids.iter().filter_map(|id| Some((*id, self.object(*id)?))) {
             let Placement { protected, bytes, creator_owns, .. } = self.partitions.placement(id);
             let is_own = creator_owns && self.quotas.owner_of(id) == author.owner();
@@ -222,8 +183,22 @@ impl State {
                 restoring: None,
                 awaits_finality: (has_finality && is_revocation).then_some(self.applied),
             };
+            if self.leases.expiry_of(id) != Expiry::Never {
+                // A content that expires is never kept. One that it has replaced is, if there is room.
+                if let Some(EarlierContent { content, bytes, .. }) = earlier.take_newest(id) {
+                    let mut tried = table.clone();
+                    match tried.admit(KeptObject { content, bytes, ..row }, has_finality) {
+                        Ok(others) => {
+                            table = tried;
+                            evicted.extend(others);
+                        }
+                        Err(_) => evicted.push(content.object),
+                    }
+                }
+                continue;
+            }
             expected_keys += u64::from(row.pool() == Pool::Keys);
-            table.admit(row, has_finality).map_err(|scope| {
+            evicted.extend(table.admit(row, has_finality).map_err(|scope| {
                 let whose = match scope {
                     Scope::Client(_, who) => who.to_string(),
                     Scope::Manual(_) => "'keyraft key delete'".into(),
@@ -231,31 +206,61 @@ impl State {
                     Scope::Group => "the group".into(),
                 };
                 PartitionRejection::KeptFull(id, partition.name.clone(), whose)
-            })?;
+            })?);
         }
-        if table.rows.len() < self.deleted.kept.rows.len() + ids.len() {
+        if !evicted.is_empty() {
             self.deleted.marks.expired = self.applied;
         }
         if has_finality {
             self.deleted.evicted_keys += expected_keys.saturating_sub(keys(&table));
         }
-        self.deleted.kept = table;
+        evicted.into_iter().for_each(|id| earlier.forget(id));
+        (self.deleted.kept, self.earlier) = (table, earlier);
         Ok(())
     }
 
+    /// Ends a creation, in case it is a restore. `created` is empty if it was aborted.
+    pub(crate) fn finish_restore(&mut self, request: RequestId, created: &[ObjectId]) {
+        let restored =
+            self.deleted.kept.restoring.range((request, ObjectId(0))..=(request, ObjectId(u64::MAX)));
+        for id in Vec::from_iter(restored.map(|(_, id)| *id)) {
+            if created.is_empty() {
+                self.deleted.kept.update(id, |row| row.restoring = None);
+            } else if let Some(old) =
+                self.deleted.kept.remove(id).filter(|old| old.class == ObjectClass::Data)
+                && self.supports(Feature::Transactions)
+            {
+                let new = created.iter().find(|new| self.origin(**new) == old.origin);
+                match new.and_then(|new| self.object(*new)).map(|new| new.content) {
+                    Some(new) => self.earlier.continue_as(old.content, new),
+                    None => self.earlier.forget(id),
+                }
+            }
+        }
+    }
+
+    /// Erases kept objects, and the earlier contents of kept and of existing values.
     pub(crate) fn purge_objects(
         &mut self,
         partition: PartitionId,
         ids: &[ObjectId],
     ) -> Result<(), Rejection> {
         for id in ids {
+            let value = self.data_object(*id).filter(|_| self.supports(Feature::Transactions));
+            if value.is_some_and(|value| value.partition == partition) {
+                self.check_unprotected(partition, *id)?;
+                continue;
+            }
             self.deleted.kept_in(partition, *id)?;
             if self.is_unsettled(*id) {
                 return Err(PartitionRejection::KeptBusy(*id).into());
             }
         }
         for id in ids {
-            self.deleted.kept.remove(*id);
+            match self.deleted.kept.remove(*id) {
+                Some(_) => self.earlier.forget(*id),
+                None => self.earlier.drop_contents_of(*id),
+            }
             self.deleted.marks.purged = self.applied;
         }
         Ok(())
@@ -278,17 +283,32 @@ impl State {
         }
     }
 
-    /// Gives a kept object its envelope of a newer generation. False if there is no such object.
+    /// Gives a kept object or an earlier content its envelope of a newer generation. False if there is no such one.
     pub(crate) fn rewrap_kept(&mut self, name: ContentKey, bytes: usize) -> bool {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        if self.earlier.rewrap(name, bytes) {
+            return true;
+        }
         let old = self.deleted.kept(name.object).map(|row| row.content);
+        let is_replaced = |value: crate::DataObject| value.content.version > name.version;
         let is_newer = old.is_some_and(|old| old.version == name.version && old.generation < name.generation);
         if is_newer {
-            let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
             self.deleted.kept.update(name.object, |row| (row.content, row.bytes) = (name, bytes));
-        } else if old.is_none() && !self.objects.contains_key(&name.object) {
+        } else if old.is_none() && !self.objects.contains_key(&name.object)
+            || self.supports(Feature::Transactions) && self.data_object(name.object).is_some_and(is_replaced)
+        {
             self.mark_late_envelope();
         }
         is_newer
+    }
+
+    /// How long after the timer's last step the next one is due. None while nothing depends on the timer.
+    pub fn next_aging(&self) -> Option<Duration> {
+        let kept = self.deleted.kept.by_expiry.get_min();
+        let kept = kept.map(|(first, _)| first.unwrap_or(0).saturating_sub(self.deleted.timer_ms));
+        let leases = (self.leases.count() > 0).then_some(u64::MAX);
+        let left = [kept, self.earlier_left_ms(), leases].into_iter().flatten().min()?;
+        Some(Duration::from_millis(left).min(limits::KEPT_AGING_INTERVAL))
     }
 
     pub(crate) fn age_kept(&mut self, since: LogIndex, elapsed_ms: u64) -> Effects {
@@ -308,8 +328,13 @@ impl State {
                 }
             } else if !self.is_unsettled(id) {
                 self.deleted.kept.remove(id);
+                self.earlier.forget(id);
                 self.deleted.marks.expired = self.applied;
             }
+        }
+        self.leases.age(since, now);
+        if self.age_earlier(since) {
+            self.deleted.marks.expired = self.applied;
         }
         effects
     }
@@ -435,14 +460,15 @@ impl KeptTable {
         due.take(KEPT_AGED_PER_ENTRY_MAX).copied()
     }
 
-    /// Adds an object, and evicts others if that is necessary. Without `has_pools`, all objects share the bounds.
+    /// Adds an object, and returns the others that it has to evict. Without `has_pools`, all objects share the bounds.
     /// After an error, the table has to be discarded.
-    pub fn admit(&mut self, new: KeptObject, has_pools: bool) -> Result<(), Scope> {
+    pub fn admit(&mut self, new: KeptObject, has_pools: bool) -> Result<Vec<ObjectId>, Scope> {
         let (scopes, id, is_manual) = (new.scopes(), new.content.object, new.is_manual);
         let (home, by, own_pool) = (new.partition, new.by.clone(), [new.pool()]);
         let pools = if has_pools { &own_pool } else { Pool::ALL };
         let before = self.usage(&scopes[0], pools);
         self.insert(new);
+        let mut evicted = Vec::new();
         loop {
             let [own, partition, group] = scopes.each_ref().map(|scope| self.usage(scope, pools));
             let bounds = [
@@ -463,15 +489,15 @@ impl KeptTable {
                 && exceeds(own, before)
                 && exceeds(own, limits::KEPT_EACH_CLIENT_MIN);
             if full.is_none() && !takes_too_much {
-                return Ok(());
+                return Ok(evicted);
             }
             let oldest = pools.iter().filter_map(|pool| {
                 let key = |at| (home, by.clone(), *pool, LogIndex(at), ObjectId(at));
                 self.evictable.range(key(0)..=key(u64::MAX)).next().map(|key| (key.3, key.4))
             });
             match oldest.min().map(|(_, oldest)| oldest).filter(|oldest| *oldest != id) {
-                Some(oldest) => drop(self.remove(oldest)),
-                None => return full.map_or(Ok(()), |at| Err(scopes[at].clone())),
+                Some(oldest) => evicted.extend(self.remove(oldest).map(|_| oldest)),
+                None => return full.map_or(Ok(evicted), |at| Err(scopes[at].clone())),
             }
         }
     }
@@ -524,7 +550,7 @@ impl KeptTable {
     }
 }
 
-fn exceeds(used: QuotaUsage, max: QuotaUsage) -> bool {
+pub(crate) fn exceeds(used: QuotaUsage, max: QuotaUsage) -> bool {
     used.objects > max.objects || used.bytes > max.bytes
 }
 

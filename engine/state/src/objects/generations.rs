@@ -49,10 +49,9 @@ impl State {
 
     /// The number of [`State::contents`] under a generation.
     pub fn content_count_of(&self, generation: Generation) -> usize {
-        let is_kept =
-            |row: &Object| self.deleted.kept(row.content.object).is_some_and(|it| it.content == row.content);
-        let in_both =
-            self.pending_objects().filter(|(_, row)| row.content.generation == generation && is_kept(row));
+        let in_both = self
+            .pending_objects()
+            .filter(|(_, row)| row.content.generation == generation && self.is_kept(row.content));
         (self.count_rows(generation, true) + self.count_rows(generation, false))
             .saturating_sub(in_both.count())
     }
@@ -67,6 +66,7 @@ impl State {
     }
 
     fn count_rows(&self, generation: Generation, are_keys: bool) -> usize {
-        self.generations.get(generation, are_keys) + self.deleted.kept.generations.get(generation, are_keys)
+        let all = [&self.generations, &self.deleted.kept.generations, &self.earlier.generations];
+        all.into_iter().map(|counts| counts.get(generation, are_keys)).sum()
     }
 }

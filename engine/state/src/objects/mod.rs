@@ -10,6 +10,7 @@
 //! version, the second is rejected.
 
 pub(crate) mod backups; // the last backup
+mod contents; // the envelopes that a state names
 pub(crate) mod deleted; // keeps, purges and expires deleted objects
 pub(crate) mod erasure; // earlier versions of keys that members erase
 pub(crate) mod generations; // counts the envelopes of each generation
@@ -92,7 +93,7 @@ impl State {
             // A deletion cannot be aborted, and a finalized request does not change.
             _ => return None,
         };
-        self.deleted.finish_restore(id, matches!(state, RequestState::Created(_)));
+        self.finish_restore(id, if matches!(state, RequestState::Created(_)) { &objects } else { &[] });
         self.pending.remove(&id);
         self.requests.finish(id, index, state);
         Some(objects)

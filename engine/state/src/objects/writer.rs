@@ -33,6 +33,8 @@ impl ObjectWriter<'_> {
             ObjectChange::Destroy(object, kind, tombstone) => self.destroy(object, kind, tombstone),
             ObjectChange::Restore { deleted, objects } => self.restore(&deleted, objects),
             ObjectChange::Value(write) => write.apply(self),
+            ObjectChange::Transact(transaction) => transaction.apply(self),
+            ObjectChange::Lease(change) => change.apply(self),
         }
     }
 

@@ -36,6 +36,8 @@ struct NewerParts {
     retirements: crate::retirements::Retirements,
     origins: crate::access::origins::Origins,
     revisions: Revisions,
+    leases: crate::ValueLeases,
+    earlier: crate::EarlierContents,
     recovery: RecoveryChanges,
     is_marked_formed: bool,
     finality: std::sync::Arc<crate::members::finality::Finality>,
@@ -46,7 +48,7 @@ keyraft_core::numbered_fields!(stored NewerParts {} optional {
     1 => history, 2 => erasure, 3 => revisions, 4 => is_marked_formed, 5 => approvals,
     6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits,
     10 => finality, 11 => deleted, 12 => retirements, 13 => suspension, 14 => former_members,
-    15 => admissions, 16 => key_uses, 17 => suspended_operators, 18 => origins
+    15 => admissions, 16 => key_uses, 17 => suspended_operators, 18 => origins, 19 => leases, 20 => earlier
 });
 
 impl NewerParts {
@@ -66,6 +68,8 @@ impl NewerParts {
             retirements: state.retirements.clone(),
             origins: state.origins.clone(),
             revisions: state.revisions.clone(),
+            leases: state.leases.clone(),
+            earlier: state.earlier.clone(),
             recovery: state.recovery.clone(),
             is_marked_formed: state.is_marked_formed,
             finality: state.finality.clone(),
@@ -90,6 +94,8 @@ impl NewerParts {
             retirements: state.retirements,
             origins: state.origins,
             revisions: state.revisions,
+            leases: state.leases,
+            earlier: state.earlier,
             recovery: state.recovery,
             is_marked_formed: state.is_marked_formed,
             finality: state.finality,
@@ -136,7 +142,7 @@ released_parts! {
         },
         clients: Clients { details, old_keys },
         partitions: Partitions { all: partitions, last: last_partition, placements, grants, protected: _ },
-        retirements: _, origins: _, generations: _,
+        retirements: _, origins: _, leases: _, earlier: _, generations: _,
         pins: PartitionPins { default: default_pins, others: other_pins, old: old_pins },
     },
     1: value(applied), value(group), value(options), map(members), value(next_member), map(invites), map(smks),

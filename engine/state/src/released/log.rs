@@ -6,8 +6,8 @@ use crate::DeletionKind::Ordinary;
 use crate::ObjectChange::{Create, Remove, Replace};
 use crate::PinChange::{ClearAttempts, CountAttempt, Reencrypt, Set};
 use crate::{
-    Command, DeletionKind, FinalizationResult, KmipAuthorityChange, LockChange, ObjectChange, PinChange,
-    RotationChange, State,
+    Command, DeletionKind, FinalizationResult, KmipAuthorityChange, LeaseChange, LockChange, ObjectChange,
+    PinChange, RotationChange, State, ValueStep,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::Feature::{self, *};
@@ -163,15 +163,20 @@ log_format! {
     47 ConfirmRevocations { members, up_to } needs Finality;
     48 Once(request, command) needs Finality;
     49 Issued(issuer, request, command) needs ClientOrigins;
+    50 RenewLease(author, lease) needs Transactions;
+    51 ExpireLeases(at, leases) needs Transactions;
+    52 DropEarlierContents {} needs Transactions;
 }
 
 keyraft_core::released_variants! {
     DeletionKind: Ordinary | Forced | Manual;
     FinalizationResult: Done | Aborted;
     KmipAuthorityChange: Create | Activate | Reencrypt;
+    LeaseChange: Grant | End;
     LockChange: Init | Report | Accept | Begin | Install | Received | End | RetireTransportKey | SetTransportKey
         | Closed | Erased | InstallForNewKeys;
     PinChange: Set | SetKeepingOld | CountDown | Reencrypt | CountAttempt | ClearAttempts | ForgetAttempt;
+    ValueStep: Put | Delete | Absent;
 }
 
 struct Rows;
@@ -188,6 +193,7 @@ impl ObjectChange {
             Create { .. } | Replace(_) | Remove { .. } | Self::Restore { .. } | Self::Restrict { .. } => Base,
             Self::Destroy(..) | Self::CreateRecorded { .. } | Self::Value(_) => Base,
             Self::RestrictProtected { .. } => ProtectedRestrictions,
+            Self::Transact(_) | Self::Lease(_) => Transactions,
         }
     }
 }

@@ -357,7 +357,14 @@ async fn replaced_content_stays_until_the_index_of_values_has_read_it() {
     let envelope = fixture.store.contents()[&samples::content_key(1)].clone();
     // The state does not refer to the envelope, as if the same batch had replaced it.
     let publish = || {
-        let object = DataObject { content, partition: PartitionId::DEFAULT, protected: false, index };
+        let object = DataObject {
+            content,
+            partition: PartitionId::DEFAULT,
+            protected: false,
+            index,
+            version: 1,
+            expiry: Default::default(),
+        };
         let data = vec![DataEntry { index, changes: vec![DataChange::Set(object)] }];
         let contents = vec![(content, envelope.clone())];
         snapshot_store.publish(live.clone(), contents, ChangeSet::default(), data, true)

@@ -98,6 +98,11 @@ impl GuardedAction {
         })
     }
 
+    /// The change of these existing values of a partition. None if there are none.
+    pub fn of_values(partition: Name, objects: Vec<ObjectId>) -> Option<Self> {
+        (!objects.is_empty()).then_some(Self::ChangeValues(partition, objects))
+    }
+
     /// The listing of a TLS key.
     pub fn of_certification(name: Name, key: Fingerprint, purpose: Certification) -> Self {
         match purpose {

@@ -146,11 +146,11 @@ fn only_time_after_the_deletion_counts_and_only_once() {
     let step = Command::AgeKept { since: state.deleted.marks().aged, elapsed_ms: KEEP_MS - 1 };
     apply(state, step.clone());
     apply(state, step);
-    assert_eq!(state.deleted.next_aging().map(|due| due.as_millis()), Some(1));
+    assert_eq!(state.next_aging().map(|due| due.as_millis()), Some(1));
     assert_eq!([0, 1].map(|elapsed_ms| state.deleted.expiring(elapsed_ms).count()), [0, 1]);
     age(state, 1);
     assert_eq!(
-        (state.deleted.kept(id), state.deleted.next_aging(), state.deleted.marks().expired),
+        (state.deleted.kept(id), state.next_aging(), state.deleted.marks().expired),
         (None, None, state.applied())
     );
 }
@@ -320,10 +320,7 @@ fn object_neither_expires_nor_is_purged_before_its_deletion_is_final() {
     let state = &mut group_with_finality();
     let id = churn(state, 1, 3);
     (0..3).for_each(|_| age(state, KEEP_MS));
-    assert_eq!(
-        (manage(state, Purge(vec![id])), state.deleted.next_aging()),
-        (Err(KeptBusy(id).into()), None)
-    );
+    assert_eq!((manage(state, Purge(vec![id])), state.next_aging()), (Err(KeptBusy(id).into()), None));
     assert_eq!(codec::decode(&codec::encode(&*state).expect("encodes"), 1 << 20).as_ref(), Ok(&*state));
     apply(state, Command::ConfirmRevocations { members: [MemberId(1)].into(), up_to: state.applied() });
     assert_eq!(manage(&mut state.clone(), Purge(vec![id])), Ok(()));
