@@ -79,17 +79,17 @@ impl Approvals {
             return Ok(None);
         }
         self.quorum.wait_read_index_with_retry().await?;
-        let value = match guarded {
+        let values = match guarded {
             Guarded::Value(partition, call, _) => {
-                self.objects.values.affected_object(partition, call).await?
+                self.objects.values.affected_objects(partition, call).await?
             }
-            _ => None,
+            _ => Vec::new(),
         };
         let state = self.cx.state.read(State::clone);
         let keyed = |secret: &[u8]| {
             Ok(Fingerprint::of(&self.keyring.request_context(self.cx.own_request()?, 0, &secret)?.parameters))
         };
-        let Some(step) = steps::step_of(&state, guarded, value, &keyed)? else { return Ok(None) };
+        let Some(step) = steps::step_of(&state, guarded, &values, &keyed)? else { return Ok(None) };
         // A repeated change only gets its first result.
         if steps::id_of(request).or(id.map(|id| id.request)).is_some_and(|id| state.request(id).is_some()) {
             return Ok(None);
@@ -106,7 +106,7 @@ impl Approvals {
         *noted = std::mem::take(noted)
             .with_some("approvers", status.approvers())
             .with_some("by_recovery_key", status.by_recovery_key.then_some(true));
-        match step.action.has_entry() && (value.is_none() || state.supports(Feature::GuardedValues)) {
+        match step.action.has_entry() && (values.is_empty() || state.supports(Feature::GuardedValues)) {
             true => Ok(None),
             // The change would stay, even if the answer were withheld.
             false if request.in_doubt() != InDoubt::Nothing => {

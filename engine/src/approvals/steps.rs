@@ -4,7 +4,7 @@
 use crate::transport::{client_certificate, pki};
 use data_encoding::HEXLOWER;
 use keyraft_core::domain::{
-    ApprovalStep, AttributeType, AttributeValue, Attributes, Certification, ClientId, Fingerprint,
+    ApprovalStep, AttributeType, AttributeValue, Attributes, Certification, ClientId, Expiry, Fingerprint,
     GuardedAction as A, Mechanism, Name, ObjectClass, ObjectId, PartitionChange, PartitionId, Principal,
     RequestId, UseKind, listed, pkcs11_names,
 };
@@ -13,7 +13,7 @@ use keyraft_policy::key_owner;
 use keyraft_protocol::{
     ApiError, ApiResult, CertificateSource, ClientRequest, CreateMethod, Enrollment, EnrollmentPurpose,
     FailureKind, Guarded, GuardedCall, KeyManagement, KeyRef, ManagementRequest, Persistence, SlotRequest,
-    ValueCall,
+    Transaction, ValuePut,
 };
 use keyraft_state::State;
 use serde::Serialize;
@@ -24,11 +24,12 @@ const SHOWN_INPUT_MAX_BYTES: usize = 83;
 /// A digest with which no guess can be tested.
 type KeyedDigest<'a> = &'a (dyn Fn(&[u8]) -> ApiResult<Fingerprint> + Sync);
 
-/// None if it needs no approval in this state. `value` is the object that a call about a value affects.
+/// None if it needs no approval in this state. `values` are the objects that a call about values affects, one for each
+/// write of a transaction.
 pub(super) fn step_of(
     state: &State,
     guarded: Guarded<'_>,
-    value: Option<ObjectId>,
+    values: &[Option<ObjectId>],
     keyed: KeyedDigest<'_>,
 ) -> ApiResult<Option<ApprovalStep>> {
     let is_stream = matches!(guarded, Guarded::Call(.., GuardedCall::Stream));
@@ -55,10 +56,13 @@ pub(super) fn step_of(
             )?
         }
         Guarded::Call(partition, objects, call) => of_call(state, partition, objects, call, keyed)?,
-        Guarded::Value(partition, _, call) => match value {
-            Some(object) => of_call(state, partition, vec![object], call, keyed)?,
-            None => return Ok(None),
-        },
+        Guarded::Value(..) if values.iter().all(Option::is_none) => return Ok(None),
+        Guarded::Value(partition, _, call) => {
+            let writes =
+                if let GuardedCall::Transact(all) = call { Some(describe_writes(all, values)) } else { None };
+            let step = of_call(state, partition, values.iter().flatten().copied().collect(), call, keyed)?;
+            ApprovalStep { detail: writes.or(step.detail), ..step }
+        }
         Guarded::AnyValues(partition) if state.is_guarded(partition) => {
             let text = "the partition has an approval rule, so an operator can neither watch its values nor list their \
                         contents: get them one by one, or use a client";
@@ -152,8 +156,17 @@ fn of_call(
         GuardedCall::ForceDelete => (A::ForceDelete(name, objects), kept, None),
         GuardedCall::Stream => (A::Use(name, objects), String::new(), None),
         GuardedCall::Reveal => (A::Use(name, objects), "read its content".into(), None),
+        GuardedCall::RevealVersion(version) => {
+            (A::Use(name, objects), format!("read its version {version}"), None)
+        }
+        GuardedCall::Transact(all) => {
+            (A::ChangeValues(name, objects), String::new(), Some(keyed(&encode(all)?)?))
+        }
+        GuardedCall::EndLease => {
+            (A::ChangeValues(name, objects), "end the lease, and keep no content".into(), None)
+        }
         GuardedCall::Replace(data) => {
-            let detail = format!("replace its content by {} bytes, and keep no earlier one", data.len());
+            let detail = format!("replace its content by {} bytes", data.len());
             (A::Modify(name, first), detail, Some(keyed(data)?))
         }
         GuardedCall::Modify(attributes) => match key_owner::released_to(attributes) {
@@ -186,6 +199,23 @@ fn of_call(
         }
     };
     Ok(ApprovalStep { action, detail: Some(detail), parameters })
+}
+
+fn describe_writes(transaction: &Transaction, objects: &[Option<ObjectId>]) -> String {
+    listed(transaction.writes.iter().zip(objects).filter_map(|((_, put), object)| {
+        let Some(ValuePut { data, expiry }) = put else {
+            return object.map(|object| format!("delete {object}"));
+        };
+        let until = match expiry {
+            Expiry::Never => String::new(),
+            Expiry::After(life_ms) => {
+                format!(" that expire after {}", duration::format_seconds(life_ms / 1000))
+            }
+            Expiry::With(lease) => format!(" that end with the lease {lease}"),
+        };
+        let verb = object.map_or_else(|| "create a value of".into(), |object| format!("replace {object} by"));
+        Some(format!("{verb} {} bytes{until}", data.0.len()))
+    }))
 }
 
 fn describe_use(
@@ -251,13 +281,7 @@ pub(super) fn id_of(request: &ClientRequest) -> Option<RequestId> {
             | R::SetAttributes { change, .. }
             | R::Create { change, keep: Persistence::Replicated | Persistence::Protected, .. }
             | R::Manage(K::Destroy(change, _) | K::ForceDestroy(change, _)) => Some(change.request),
-            R::Values(call) => {
-                if let ValueCall::Write { change, .. } = **call {
-                    Some(change.request)
-                } else {
-                    None
-                }
-            }
+            R::Values(call) => call.change().map(|change| change.request),
             _ => None,
         },
         _ => None,

@@ -43,8 +43,11 @@ use keyraft_token::TokenTimeouts;
 use tracing::warn;
 
 use crate::formation::Formation;
-use crate::raft::{AppliedState, Consensus};
+use crate::raft::{AppliedState, Consensus, ConsensusError};
 use crate::transport::{Peers, random_bytes};
+
+/// How long members may take to free the space of dropped envelopes, and to report that.
+const FREE_SPACE_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// A member's place in its group. It has no state of any feature.
 pub(crate) struct Context {
@@ -59,6 +62,8 @@ pub(crate) struct Context {
     pub timeouts: TokenTimeouts,
     /// Its peers, if it has a join secret.
     pub formation: Option<Formation>,
+    /// Until then, a change that a full disk refuses may be repeated.
+    pub frees_space_until: parking_lot::Mutex<Option<std::time::Instant>>,
 }
 
 impl Context {
@@ -158,7 +163,28 @@ impl Context {
     }
 
     pub async fn propose(&self, command: Command) -> ApiResult<CommandResult> {
-        Ok(self.consensus.propose(command).await.map_err(|e| consensus_failure(&e))?.1)
+        match self.consensus.propose(command).await {
+            Ok((_, result)) => Ok(result),
+            Err(ConsensusError::DiskFull { members, is_temporary }) => {
+                let is_temporary = is_temporary || Box::pin(self.drop_earlier_contents()).await;
+                Err(consensus_failure(&ConsensusError::DiskFull { members, is_temporary }))
+            }
+            Err(error) => Err(consensus_failure(&error)),
+        }
+    }
+
+    /// The earlier contents of values never make a change fail. True while members may be freeing their space.
+    async fn drop_earlier_contents(&self) -> bool {
+        if self.state.read(|state| state.earlier().total().objects > 0) {
+            *self.frees_space_until.lock() = Some(self.clock.now() + FREE_SPACE_WAIT);
+            if self.consensus.propose(Command::DropEarlierContents).await.is_ok() {
+                warn!(
+                    code = Event::EarlierContentsDropped.code(),
+                    "the earlier contents of all values were dropped, because a full disk has refused a change"
+                );
+            }
+        }
+        self.frees_space_until.lock().is_some_and(|until| self.clock.now() < until)
     }
 
     pub fn members(&self) -> Vec<MemberId> {

@@ -87,6 +87,7 @@ impl Context {
             links,
             timeouts: Default::default(),
             formation: None,
+            frees_space_until: Default::default(),
         })
     }
 }

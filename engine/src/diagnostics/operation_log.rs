@@ -134,10 +134,12 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
         SlotRequest::Random { .. } => (Kind::Random, None),
         SlotRequest::Reseal { .. } => (Kind::Read, None),
         SlotRequest::Values(call) => match **call {
-            ValueCall::Write { data: Some(_), .. } => (Kind::Change, None),
-            ValueCall::Write { data: None, .. } => (Kind::Delete, None),
-            ValueCall::Get { .. } => (Kind::Read, None),
-            ValueCall::List { .. } | ValueCall::Changes { .. } => (Kind::Find, None),
+            ValueCall::Write { data: Some(_), .. } | ValueCall::Transact(..) => (Kind::Change, None),
+            ValueCall::GrantLease(..) | ValueCall::RenewLease(_) => (Kind::Change, None),
+            ValueCall::Write { data: None, .. } | ValueCall::EndLease(..) => (Kind::Delete, None),
+            ValueCall::Get { .. } | ValueCall::Versions { .. } => (Kind::Read, None),
+            ValueCall::List { .. } | ValueCall::Range { .. } => (Kind::Find, None),
+            ValueCall::Changes { .. } | ValueCall::AwaitLock { .. } => (Kind::Find, None),
         },
     };
     let name = match request {

@@ -244,7 +244,18 @@ impl Engine {
         let progress = Arc::new(Progress::default());
         let timeouts = token.timeouts().for_others();
         let parts = Parts {
-            cx: Arc::new(Context { me, group, epoch, clock, consensus, state, links, timeouts, formation }),
+            cx: Arc::new(Context {
+                me,
+                group,
+                epoch,
+                clock,
+                consensus,
+                state,
+                links,
+                timeouts,
+                formation,
+                frees_space_until: Default::default(),
+            }),
             responder,
             token,
             keys,

@@ -163,7 +163,8 @@ impl Objects {
         let identities = feature!(Identities, cx, token, index, keyring, serving);
         let streams = feature!(Streams, cx, token, lookup, operations);
         let values = feature!(
-            Values, cx, keys, quorum, keyring, quotas, primary, serving, router, permits, names, creation
+            Values, cx, keys, quorum, keyring, audit, quotas, primary, serving, router, permits, names,
+            creation
         );
         Self {
             cx,
@@ -199,5 +200,6 @@ impl Objects {
         tasks.spawn(self.streams.clone().expire());
         tasks.spawn(self.clone().report_uses());
         tasks.spawn(self.values.clone().maintain());
+        tasks.spawn(self.values.clone().expire_leases());
     }
 }

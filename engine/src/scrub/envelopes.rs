@@ -58,10 +58,7 @@ impl Scrubber {
         }
         let (problem, remains) = match self.with_store(move |store| store.inspect_content(name)).await? {
             Inspection::Intact(envelope) => match self.open(name, &envelope) {
-                Some(content) => {
-                    self.ledger.lock().clear(part);
-                    return Ok(Some(content));
-                }
+                Some(content) => return Ok(Some(content)),
                 None => ("it was altered, and cannot be decrypted".into(), Remains::Bytes(Some(envelope))),
             },
             Inspection::Damaged(what) => (format!("it is damaged ({what})"), Remains::Checksum),

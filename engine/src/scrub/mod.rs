@@ -293,15 +293,16 @@ impl Scrubber {
         let outcome = self.verify_object(object, round).await;
         round.is_at_object = false;
         let outcome = outcome?;
+        let envelopes = self.cx.state.read(|state| state.contents_of(object).count().max(1)) as u64;
         let report = &mut self.ledger.lock().report;
-        report.envelopes += 1;
+        report.envelopes += envelopes;
         match outcome {
             Some(KeyOutcome::Compared) => report.compared += 1,
             Some(KeyOutcome::Reimported) => report.reimported += 1,
             Some(KeyOutcome::NotInToken) => report.not_in_token += 1,
             None => {}
         }
-        (position.after, position.progress.done) = (Some(object), position.progress.done + 1);
+        (position.after, position.progress.done) = (Some(object), position.progress.done + envelopes);
         Ok(Some(position))
     }
 
@@ -312,18 +313,18 @@ impl Scrubber {
         round: &mut Round,
     ) -> Result<Option<KeyOutcome>, Interruption> {
         let pinned = self.cx.consensus.pin_applied();
-        let live = pinned.state.object(object).map(|row| (row.content, row.class.is_resident()));
-        let (name, is_key) =
-            live.or_else(|| Some((pinned.state.deleted().kept(object)?.content, false))).unzip();
-        let content = match name {
-            Some(name) => self.verify_envelope(name, round).await?,
-            None => {
-                self.ledger.lock().clear(DamagedPart::Envelope(object));
-                None
-            }
-        };
+        let key = pinned.state.object(object).filter(|row| row.class.is_resident()).map(|row| row.content);
+        let (mut content, mut is_intact) = (None, true);
+        for name in Vec::from_iter(pinned.state.contents_of(object)) {
+            let verified = self.verify_envelope(name, round).await?;
+            is_intact &= verified.is_some();
+            content = verified.filter(|_| Some(name) == key);
+        }
+        if is_intact {
+            self.ledger.lock().clear(DamagedPart::Envelope(object));
+        }
         drop(pinned);
-        match name.zip(content).filter(|_| is_key == Some(true)) {
+        match key.zip(content) {
             Some((name, content)) => self.verify_copies(name, &content, round).await.map(Some),
             None => {
                 self.ledger.lock().clear(DamagedPart::TokenCopy(object));

@@ -4,7 +4,7 @@
 use super::VerifiedBackup;
 use crate::key_restore::is_lockable;
 use keyraft_core::domain::{
-    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyAlgorithm, KeyFingerprint,
+    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Expiry, Generation, KeyAlgorithm, KeyFingerprint,
     LockedSmk, LockedSmkId, Name, NoFingerprint, ObjectClass, ObjectId, WrapAlgorithm, WrappedKey,
     list_recovery_keys,
 };
@@ -14,7 +14,7 @@ use keyraft_custody::ceremony::{AnswerError, envelope_key};
 use keyraft_custody::envelope::EnvelopeError;
 use keyraft_custody::key_restore::{RestoredObjects, TO_CREATE, TO_FIND};
 use keyraft_protocol::RestoreTarget;
-use keyraft_state::{Phase, State};
+use keyraft_state::{DataObject, Phase, State};
 use keyraft_token::{StoredSmk, Token, TokenError, TransferMode, fingerprint_without_token};
 use std::collections::BTreeMap;
 
@@ -76,10 +76,15 @@ impl VerifiedBackup {
         &self.reader.checkpoint().state
     }
 
-    /// Reads the file again, and passes each object to `visit`. Blocks.
+    /// Reads the file again, and passes each object to `visit`. Blocks. It leaves out what only a restore of the whole
+    /// group brings back: earlier contents, and values that expire, which would become permanent.
     pub fn for_each_object(&mut self, mut visit: impl FnMut(BackupObject)) -> Result<(), BackupError> {
         let state = self.state().clone();
         self.reader.read_objects(&self.keys, |name, _, content| {
+            let expires = |value: DataObject| value.content == name && value.expiry != Expiry::Never;
+            if state.earlier().contains(name) || state.data_object(name.object).is_some_and(expires) {
+                return Ok(());
+            }
             let at = state.partitions().placement(name.object);
             let (partition, protected) = state
                 .deleted()

@@ -200,11 +200,7 @@ impl Objects {
                 next_tick(limits::KEPT_CHECK_INTERVAL).await;
                 let elapsed = self.cx.clock.now().saturating_duration_since(start);
                 if self.cx.leads()
-                    && self
-                        .cx
-                        .state
-                        .read(|state| state.deleted().next_aging())
-                        .is_some_and(|due| due <= elapsed)
+                    && self.cx.state.read(|state| state.next_aging()).is_some_and(|due| due <= elapsed)
                     && self.cx.check_no_conflicts().is_ok()
                 {
                     self.step_timer(since, elapsed.as_millis() as u64).await;

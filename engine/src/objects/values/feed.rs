@@ -1,14 +1,14 @@
 //! Keeps the index and the history of values up to date. Whoever needs them processes the entries that were applied since,
 //! so no request waits for another task.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, ContentKey, Generation, LogIndex, ObjectId, PartitionId,
+    AttributeRecord, AttributeType as A, ContentKey, Generation, ObjectId, PartitionId,
 };
-use keyraft_core::limits::{self, VALUE_HISTORY_MAX_AGE};
+use keyraft_core::limits;
 use keyraft_custody::envelope;
 use keyraft_policy::names::value_name;
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::Values;
+use super::history::{Event, History};
 use super::index::{Holder, NameIndex, Sealed, Update};
 use crate::blocking::spawn_blocking;
 use crate::context::internal;
@@ -184,7 +185,7 @@ impl Values {
                 }
             }
             view.waiting.pop_front();
-            for ((partition, name), mut value) in view.index.apply(updates) {
+            for ((partition, name), [previous, mut value]) in view.index.apply(updates) {
                 if let Some(holder) = value.as_mut().filter(|holder| holder.sealed.is_none()) {
                     let Ok(sealed) = self.read_sealed(holder.object.content) else {
                         view.unread.insert((partition, holder.id()));
@@ -192,7 +193,7 @@ impl Values {
                     };
                     holder.sealed = Some(Arc::new(sealed));
                 }
-                view.history.push(partition, Event { index, name, value, at: self.cx.clock.now() });
+                view.history.push(partition, Event { index, name, value, previous, at: self.cx.clock.now() });
             }
             if !purged.is_empty() {
                 purged.sort_unstable();
@@ -246,201 +247,28 @@ impl Values {
         self.keys.get_even_if_retired(generation).is_some()
     }
 
-    /// The record of an object that the index has in this state.
+    /// The record of an object that the index or the history has in this state.
     pub(super) fn record_of(&self, state: &State, holder: &Holder) -> ApiResult<AttributeRecord> {
         match holder.sealed.as_ref().filter(|sealed| self.can_open(sealed.content.generation)) {
             Some(sealed) => self.open_value(sealed),
             // It may have been rewrapped since it was indexed.
-            None => self.keyring.record(state.data_object(holder.id()).unwrap_or(holder.object).content),
-        }
-    }
-}
-
-// The recent changes of each partition's values. Pure.
-
-/// The changes that a member keeps for watches, of all partitions together.
-const VALUE_HISTORY_MAX: usize = 50_000;
-/// Their size.
-const VALUE_HISTORY_MAX_BYTES: usize = 64 << 20;
-
-#[derive(Clone)]
-pub(super) struct Event {
-    pub index: LogIndex,
-    pub name: Arc<str>,
-    /// The new value, with its envelope. None for a deletion.
-    pub value: Option<Holder>,
-    /// When this member has applied it.
-    pub at: Instant,
-}
-
-impl Event {
-    fn bytes(&self) -> usize {
-        self.name.len() + self.value.as_ref().map_or(0, Holder::sealed_bytes)
-    }
-}
-
-#[derive(Default)]
-struct Events {
-    /// The last entry of which a change is missing.
-    missing: LogIndex,
-    /// Ascending by index, and then by name.
-    kept: VecDeque<Event>,
-    bytes: usize,
-}
-
-impl Events {
-    fn drop_oldest(&mut self, count: usize) {
-        for event in self.kept.drain(..count) {
-            self.bytes -= event.bytes();
-            self.missing = self.missing.max(event.index);
-        }
-    }
-}
-
-#[derive(Default)]
-pub(super) struct History(BTreeMap<PartitionId, Events>);
-
-impl History {
-    /// Notes that the changes of a partition up to an entry are not known.
-    pub fn begin_after(&mut self, partition: PartitionId, index: LogIndex) {
-        let events = self.0.entry(partition).or_default();
-        events.missing = events.missing.max(index);
-    }
-
-    /// Adds a change. [`History::trim`] has to follow.
-    pub fn push(&mut self, partition: PartitionId, event: Event) {
-        let events = self.0.entry(partition).or_default();
-        events.bytes += event.bytes();
-        events.kept.push_back(event);
-    }
-
-    /// Drops the oldest changes of the partition that has the most, so that a busy one does not end the watches of others.
-    pub fn trim(&mut self) {
-        let by_count: fn(&Events) -> usize = |events| events.kept.len();
-        for (size, max) in [(by_count, VALUE_HISTORY_MAX), (|events| events.bytes, VALUE_HISTORY_MAX_BYTES)] {
-            while self.0.values().map(size).sum::<usize>() > max
-                && let Some(largest) = self.0.values_mut().max_by_key(|events| size(events))
-            {
-                largest.drop_oldest(1);
+            None => {
+                let indexed = holder.object.content;
+                let rewrapped =
+                    state.contents_of(holder.id()).find(|content| content.version == indexed.version);
+                self.keyring.record(rewrapped.unwrap_or(indexed))
             }
         }
     }
-
-    /// Drops the changes that are too old, and the partitions that do not exist.
-    pub fn expire(&mut self, now: Instant, exists: impl Fn(PartitionId) -> bool) {
-        self.0.retain(|partition, _| exists(*partition));
-        for events in self.0.values_mut() {
-            events.drop_oldest(events.kept.partition_point(|event| event.at + VALUE_HISTORY_MAX_AGE <= now));
-            events.kept.shrink_to(2 * events.kept.len());
-        }
-    }
-
-    /// Drops every content of these objects, which are in ascending order, together with all earlier changes.
-    pub fn purge(&mut self, objects: &[ObjectId]) {
-        let is_purged = |value: &Holder| objects.binary_search(&value.id()).is_ok();
-        for events in self.0.values_mut() {
-            let last = events.kept.iter().rposition(|event| event.value.as_ref().is_some_and(is_purged));
-            events.drop_oldest(last.map_or(0, |last| last + 1));
-        }
-    }
-
-    /// The changes after those of an entry, or after the change of one name in it. None if some of them are missing.
-    pub fn after<'a>(
-        &'a self,
-        partition: PartitionId,
-        index: LogIndex,
-        name: Option<&str>,
-    ) -> Option<impl Iterator<Item = &'a Event> + use<'a>> {
-        let events = self.0.get(&partition);
-        if events.is_some_and(|events| follows(events.missing, None, index, name)) {
-            return None;
-        }
-        let later = events.map(|Events { kept, .. }| {
-            kept.range(kept.partition_point(|event| !follows(event.index, Some(&event.name), index, name))..)
-        });
-        Some(later.into_iter().flatten())
-    }
-}
-
-/// True if a change follows a position. A missing name stands for the end of its entry.
-pub(super) fn follows(
-    index: LogIndex,
-    name: Option<&str>,
-    after: LogIndex,
-    after_name: Option<&str>,
-) -> bool {
-    (index, name.is_none(), name) > (after, after_name.is_none(), after_name)
 }
 
 #[cfg(test)]
 mod tests {
-    use keyraft_core::clock::Clock;
-
     use super::*;
-    use crate::objects::values::index::tests::holder;
 
     #[test]
     fn unread_object_concerns_only_its_partition() {
         let view = View { unread: [(PartitionId(1), ObjectId(7))].into(), ..View::default() };
         assert_eq!([0, 1, 2].map(|id| view.first_unread(PartitionId(id))), [None, Some(ObjectId(7)), None]);
-    }
-
-    const QUIET: PartitionId = PartitionId(1);
-    const BUSY: PartitionId = PartitionId(2);
-
-    fn put(history: &mut History, partition: PartitionId, index: u64, name: &str, bytes: usize) {
-        let value = Some(holder(index, index, bytes));
-        history.push(partition, Event { index: LogIndex(index), name: name.into(), value, at: Clock.now() });
-        history.trim();
-    }
-
-    fn names(history: &History, partition: PartitionId, index: u64, name: Option<&str>) -> Option<String> {
-        Some(history.after(partition, LogIndex(index), name)?.map(|event| &*event.name).collect())
-    }
-
-    #[test]
-    fn watch_continues_within_an_entry_unless_a_part_of_it_is_missing() {
-        let mut history = History::default();
-        history.begin_after(QUIET, LogIndex(4));
-        [(5, "a"), (5, "b"), (7, "c")]
-            .into_iter()
-            .for_each(|(index, name)| put(&mut history, QUIET, index, name, 1));
-        let after = |index, name| names(&history, QUIET, index, name);
-        assert_eq!([after(3, None), after(4, Some("z"))], [None, None]);
-        let known = [after(4, None), after(5, Some("a")), after(5, None), after(7, None)];
-        assert_eq!(known.map(|names| names.expect("are kept")), ["abc", "bc", "c", ""]);
-    }
-
-    #[test]
-    fn busy_partition_loses_only_its_own_changes() {
-        for (count, bytes) in [(VALUE_HISTORY_MAX as u64, 1), (2, VALUE_HISTORY_MAX_BYTES / 2)] {
-            let mut history = History::default();
-            put(&mut history, QUIET, 1, "a", 1);
-            (2..2 + count).for_each(|index| put(&mut history, BUSY, index, "b", bytes));
-            assert_eq!(names(&history, QUIET, 0, None).as_deref(), Some("a"));
-            assert_eq!(names(&history, BUSY, 1, None), None);
-            assert_eq!(names(&history, BUSY, 2, None).map(|names| names.len() as u64), Some(count - 1));
-        }
-    }
-
-    #[test]
-    fn gap_stays_when_changes_before_it_are_dropped() {
-        let mut history = History::default();
-        put(&mut history, QUIET, 1, "a", 1);
-        history.begin_after(QUIET, LogIndex(3));
-        history.purge(&[ObjectId(1)]);
-        assert_eq!([2, 3].map(|index| names(&history, QUIET, index, None)), [None, Some(String::new())]);
-    }
-
-    #[test]
-    fn purged_and_expired_contents_are_dropped() {
-        let mut history = History::default();
-        [(1, "a"), (2, "b"), (3, "c")]
-            .into_iter()
-            .for_each(|(index, name)| put(&mut history, QUIET, index, name, 1));
-        history.purge(&[ObjectId(2)]);
-        assert_eq!([1, 2].map(|index| names(&history, QUIET, index, None)), [None, Some("c".into())]);
-        history.expire(Clock.now() + VALUE_HISTORY_MAX_AGE, |_| true);
-        assert_eq!([2, 3].map(|index| names(&history, QUIET, index, None)), [None, Some(String::new())]);
     }
 }

@@ -5,6 +5,7 @@
 
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId, PartitionId};
 use keyraft_core::limits::{VALUE_CACHE_MAX_BYTES, VALUE_PAGE_MAX, VALUE_PAGE_MAX_BYTES};
+use keyraft_protocol::NameRange;
 use keyraft_state::DataObject;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -60,31 +61,32 @@ impl NameIndex {
         self.holders.get(&(partition, name.into())).map_or(&[], Vec::as_slice)
     }
 
-    /// The values whose names begin with `prefix` and follow `after`, in order.
+    /// The values in a range whose names follow `after`, in order.
     pub fn values<'a>(
         &'a self,
         partition: PartitionId,
-        prefix: &'a str,
+        names: &'a NameRange,
         after: Option<&str>,
-    ) -> impl Iterator<Item = (&'a str, &'a Holder)> + use<'a> {
-        let start = match after.filter(|after| *after >= prefix) {
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Holder)> + use<'a> {
+        let start = match after.filter(|after| *after >= names.start()) {
             Some(after) => Bound::Excluded((partition, Arc::<str>::from(after))),
-            None => Bound::Included((partition, prefix.into())),
+            None => Bound::Included((partition, names.start().into())),
         };
         let later = self.holders.range((start, Bound::Unbounded));
         later
-            .take_while(move |((of, name), _)| *of == partition && name.starts_with(prefix))
-            .filter_map(|((_, name), holders)| Some((&**name, holders.first()?)))
+            .take_while(move |((of, name), _)| *of == partition && names.contains(name))
+            .filter_map(|((_, name), holders)| Some((name, holders.first()?)))
     }
 
-    /// Applies the updates of one entry. Returns the values that have changed, in the order of their names.
-    pub fn apply(&mut self, updates: Vec<Update>) -> Vec<(Name, Option<Holder>)> {
+    /// Applies the updates of one entry. Returns the values that have changed, before and after it, in the order of their
+    /// names.
+    pub fn apply(&mut self, updates: Vec<Update>) -> Vec<(Name, [Option<Holder>; 2])> {
         let (mut before, mut uncached) = (BTreeMap::new(), Vec::new());
         let version = |holder: &Holder| (holder.id(), holder.object.index);
         for (id, update) in updates {
             let new = update.map(|(name, holder)| ((holder.object.partition, name), holder));
             for name in self.names.get(&id).into_iter().chain(new.as_ref().map(|(name, _)| name)) {
-                before.entry(name.clone()).or_insert_with(|| self.value(name).map(version));
+                before.entry(name.clone()).or_insert_with(|| self.value(name).cloned());
             }
             self.remove(id);
             if let Some((name, holder)) = new {
@@ -95,8 +97,10 @@ impl NameIndex {
                 holders.insert(holders.partition_point(|other| other.rank() > holder.rank()), holder);
             }
         }
-        let changed = before.into_iter().filter(|(name, old)| self.value(name).map(version) != *old);
-        let changed = changed.map(|(name, _)| (name.clone(), self.value(&name).cloned())).collect();
+        let changed = before
+            .into_iter()
+            .filter(|(name, old)| self.value(name).map(version) != old.as_ref().map(version));
+        let changed = changed.map(|(name, old)| (name.clone(), [old, self.value(&name).cloned()])).collect();
         for (name, id) in uncached {
             for holder in self.holders.get_mut(&name).into_iter().flatten().filter(|holder| holder.id() == id)
             {
@@ -128,12 +132,18 @@ impl NameIndex {
     }
 }
 
-/// The first rows that fit into a page, and the one that follows them.
-pub(super) fn page<T>(mut rows: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> (Vec<T>, Option<T>) {
+/// The first rows that fit into a page, at most `limit`, and the one that follows them.
+pub(super) fn page<T>(
+    mut rows: impl Iterator<Item = T>,
+    limit: usize,
+    bytes: impl Fn(&T) -> usize,
+) -> (Vec<T>, Option<T>) {
     let (mut page, mut total) = (Vec::new(), 0);
     loop {
         match rows.next() {
-            Some(row) if page.len() < VALUE_PAGE_MAX && total + bytes(&row) <= VALUE_PAGE_MAX_BYTES => {
+            Some(row)
+                if page.len() < limit.min(VALUE_PAGE_MAX) && total + bytes(&row) <= VALUE_PAGE_MAX_BYTES =>
+            {
                 total += bytes(&row);
                 page.push(row);
             }
@@ -152,7 +162,14 @@ pub(super) mod tests {
     pub fn holder(id: u64, index: u64, bytes: usize) -> Holder {
         let content = ContentKey { object: ObjectId(id), version: Version(1), generation: Generation(1) };
         let sealed = Sealed { content, envelope: Envelope { nonce: [0; 12], sealed: vec![0; bytes] } };
-        let object = DataObject { content, partition: HOME, protected: false, index: LogIndex(index) };
+        let object = DataObject {
+            content,
+            partition: HOME,
+            protected: false,
+            index: LogIndex(index),
+            version: 1,
+            expiry: Default::default(),
+        };
         Holder { object, bytes: 0, sealed: Some(Arc::new(sealed)) }
     }
 
@@ -161,8 +178,9 @@ pub(super) mod tests {
     }
 
     fn apply(index: &mut NameIndex, updates: Vec<Update>) -> Vec<String> {
-        let show =
-            |((_, name), now): (Name, Option<Holder>)| format!("{name}={}", now.map_or(0, |now| now.id().0));
+        let show = |((_, name), [_, now]): (Name, [Option<Holder>; 2])| {
+            format!("{name}={}", now.map_or(0, |now| now.id().0))
+        };
         index.apply(updates).into_iter().map(show).collect()
     }
 
@@ -197,7 +215,12 @@ pub(super) mod tests {
                 .collect(),
         );
         index.apply(vec![set("b/3", foreign)]);
-        let list = |prefix, after| Vec::from_iter(index.values(HOME, prefix, after).map(|(name, _)| name));
+        let range = |names, after| {
+            Vec::from_iter(index.values(HOME, &names, after).map(|(name, _)| name.to_string()))
+        };
+        let list = |prefix: &str, after| range(NameRange::Prefix(prefix.into()), after);
+        assert_eq!(range(NameRange::Between("a".into(), Some("b/2".into())), None), ["a", "b/1"]);
+        assert_eq!(range(NameRange::Between("b/2".into(), None), None), ["b/2", "c"]);
         assert_eq!(list("", Some("b/1")), ["b/2", "c"]);
         assert_eq!(list("b/", Some("")), ["b/1", "b/2"]);
         assert_eq!(list("b/", Some("b/2")), [""; 0]);
@@ -208,7 +231,7 @@ pub(super) mod tests {
         let mut index = NameIndex::default();
         let changed =
             index.apply(vec![set("a", holder(1, 1, VALUE_CACHE_MAX_BYTES)), set("b", holder(2, 1, 1))]);
-        assert!(changed.iter().all(|(_, now)| now.as_ref().is_some_and(|now| now.sealed.is_some())));
+        assert!(changed.iter().all(|(_, [_, now])| now.as_ref().is_some_and(|now| now.sealed.is_some())));
         assert_eq!(["a", "b"].map(|name| index.holders(HOME, name)[0].sealed.is_some()), [true, false]);
     }
 }

@@ -1,33 +1,77 @@
-//! Gets, lists and watches values.
+//! Gets and lists values, and reads their earlier contents.
 
-use std::time::Duration;
+use std::sync::Arc;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
-use keyraft_core::domain::{AttributeRecord, AttributeType as A, LogIndex, PartitionId, Revision};
+use keyraft_core::domain::{AttributeRecord, AttributeType as A, LogIndex, PartitionId};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
+use keyraft_policy::names::value_name;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ChangePage, ClientRequest, Consistency, FailureKind, ListedValue, Position,
-    SecretBytes, SlotAnswer, SlotCall, SlotRequest, Value, ValueAnswer, ValueCall, ValueChange, ValuePage,
+    ApiError, ApiResult, Consistency, FailureKind, ListedValue, NameRange, Position, SecretBytes, Value,
+    ValueAnswer, ValueDetails, ValuePage, ValueVersion,
 };
 use keyraft_state::State;
+use keyraft_state::store::Checkpoint;
 
 use super::Values;
-use super::feed::{Event, View, follows};
+use super::feed::View;
 use super::index::{Holder, page};
 
-// Gets and lists values.
+/// The request for a page.
+pub(super) struct Listing<'a> {
+    pub names: &'a NameRange,
+    pub after: Option<&'a Position>,
+    pub limit: u32,
+    pub with_data: bool,
+    pub consistency: Consistency,
+}
+
+/// The values of a page, and whether further ones follow.
+type Rows = (Vec<(Arc<str>, Holder)>, bool);
+
+impl Listing<'_> {
+    /// The page as it was after an entry. None if this member does not know that any more.
+    fn rows_at(&self, view: &View, state: &State, partition: PartitionId, index: LogIndex) -> Option<Rows> {
+        let after = self.after.and_then(|at| at.name.as_deref());
+        let is_wanted = |name: &str| self.names.contains(name) && Some(name) > after;
+        let undone = match view.history.undone(partition, index, is_wanted) {
+            Some(undone) => undone,
+            // Without the history, the state can still show that no value has left. A newer one is noticed below.
+            None if state.revisions().last_change_besides_puts(partition) <= index => Default::default(),
+            None => return None,
+        };
+        let mut earlier = undone.iter().filter_map(|(name, value)| Some((*name, (*value)?))).peekable();
+        let present = view.index.values(partition, self.names, after);
+        let mut present = present.filter(|(name, _)| !undone.contains_key(name)).peekable();
+        let merged = std::iter::from_fn(|| {
+            let is_first =
+                |(name, _): &(&Arc<str>, &Holder)| present.peek().is_none_or(|(other, _)| name < other);
+            earlier.next_if(is_first).or_else(|| present.next())
+        });
+        let data_bytes = |holder: &Holder| if self.with_data { holder.bytes as usize } else { 0 };
+        let (rows, following) =
+            page(merged, self.limit as usize, |(name, holder)| name.len() + data_bytes(holder));
+        let is_known = rows.iter().all(|(_, holder)| holder.object.index <= index);
+        let rows = rows.into_iter().map(|(name, holder)| (name.clone(), holder.clone()));
+        is_known.then(|| (rows.collect(), following.is_some()))
+    }
+}
 
 fn data_of(record: &AttributeRecord) -> SecretBytes {
     SecretBytes(record.bytes(A::VALUE).to_vec().into())
 }
 
-pub(super) fn value_of(state: &State, holder: &Holder, record: &AttributeRecord) -> Value {
-    Value { revision: state.revisions().at(holder.object.index), object: holder.id(), data: data_of(record) }
-}
-
 impl Values {
+    pub(super) fn value_of(&self, state: &State, holder: &Holder, record: &AttributeRecord) -> Value {
+        let (revision, details) =
+            (state.revisions().at(holder.object.index), Some(self.details_of(state, holder)));
+        Value { revision, object: holder.id(), data: data_of(record), details }
+    }
+
+    fn details_of(&self, state: &State, Holder { object, .. }: &Holder) -> ValueDetails {
+        ValueDetails { version: object.version, expiry: object.expiry, left_ms: self.left_ms(state, object) }
+    }
+
     /// Waits until this member may answer a read. A linearizable one needs neither its token nor a lease.
     async fn wait_readable(&self, consistency: Consistency, defect: Mutant) -> ApiResult<()> {
         match consistency {
@@ -37,211 +81,114 @@ impl Values {
         }
     }
 
+    /// A value, and the state that has it.
+    async fn find(
+        &self,
+        partition: PartitionId,
+        name: &str,
+        consistency: Consistency,
+    ) -> ApiResult<Option<(Holder, Arc<Checkpoint>)>> {
+        self.wait_readable(consistency, Mutant::GetWithoutReadIndex).await?;
+        self.read_view(partition, |view, live| {
+            Some((view.index.holders(partition, name).first()?.clone(), live.clone()))
+        })
+        .await
+    }
+
     pub(super) async fn get(
         &self,
         partition: PartitionId,
         name: &str,
         consistency: Consistency,
     ) -> ApiResult<Option<Value>> {
-        self.wait_readable(consistency, Mutant::GetWithoutReadIndex).await?;
-        let (holder, live) = self
-            .read_view(partition, |view, live| {
-                (view.index.holders(partition, name).first().cloned(), live.clone())
-            })
-            .await?;
-        let Some(holder) = holder else { return Ok(None) };
-        Ok(Some(value_of(&live.state, &holder, &self.record_of(&live.state, &holder)?)))
+        let Some((holder, live)) = self.find(partition, name, consistency).await? else { return Ok(None) };
+        Ok(Some(self.value_of(&live.state, &holder, &self.record_of(&live.state, &holder)?)))
     }
 
-    pub(super) async fn list(
+    /// All versions without their contents, or the `wanted` one with it.
+    pub(super) async fn versions(
         &self,
         partition: PartitionId,
-        prefix: &str,
-        after: Option<&Position>,
-        with_data: bool,
+        name: &str,
+        wanted: Option<u32>,
         consistency: Consistency,
-    ) -> ApiResult<ValueAnswer> {
-        self.wait_readable(consistency, Mutant::ListWithoutReadIndex).await?;
-        let ((rows, following), live) = self
+    ) -> ApiResult<Vec<ValueVersion>> {
+        let Some((holder, live)) = self.find(partition, name, consistency).await? else {
+            return Ok(Vec::new());
+        };
+        let (state, object) = (&live.state, holder.id());
+        let earlier = state.earlier().of(object).rev().map(|row| (row.version, row.written, Some(row)));
+        let mut versions = Vec::new();
+        for (version, written, earlier) in
+            [(holder.object.version, holder.object.index, None)].into_iter().chain(earlier)
+        {
+            if wanted.is_some_and(|wanted| wanted != version) {
+                continue;
+            }
+            let record = earlier
+                .map_or_else(|| self.record_of(state, &holder), |row| self.keyring.record(row.content))?;
+            // The module can turn another data object into a value.
+            if value_name(&record).is_some() {
+                let bytes = u32::try_from(record.bytes(A::VALUE).len()).unwrap_or(u32::MAX);
+                let (revision, replaced) = (state.revisions().at(written), earlier.map(|row| row.replaced));
+                versions.push(ValueVersion {
+                    version,
+                    revision,
+                    object,
+                    replaced,
+                    bytes,
+                    data: wanted.map(|_| data_of(&record)),
+                });
+            }
+        }
+        Ok(versions)
+    }
+
+    pub(super) async fn list(&self, partition: PartitionId, listing: &Listing<'_>) -> ApiResult<ValueAnswer> {
+        self.wait_readable(listing.consistency, Mutant::ListWithoutReadIndex).await?;
+        let (revision, rows, live) = self
             .read_view(partition, |view, live| {
-                let values = view.index.values(partition, prefix, after.and_then(|at| at.name.as_deref()));
-                let rows = values.map(|(name, holder)| (name.to_string(), holder.clone()));
-                let data_bytes = |holder: &Holder| if with_data { holder.bytes as usize } else { 0 };
-                (page(rows, |(name, holder)| name.len() + data_bytes(holder)), live.clone())
+                let (state, applied) = (&live.state, live.state.applied());
+                let revision = listing.after.map_or(state.revisions().at(applied), |at| at.revision);
+                let rows =
+                    state.revisions().index_of(revision).filter(|index| *index <= applied).map(|index| {
+                        listing.rows_at(
+                            view,
+                            state,
+                            partition,
+                            if mutant::is_on(Mutant::ListNewerPages) { applied } else { index },
+                        )
+                    });
+                (revision, rows, live.clone())
             })
             .await?;
         let state = &live.state;
-        let revision = after.map_or(state.revisions().at(state.applied()), |at| at.revision);
-        match state.revisions().index_of(revision) {
-            Some(index) if index <= state.applied() => {}
-            // A watch from the listing's revision would miss what this page lacks.
-            Some(_) if consistency == Consistency::Local => {
+        let (rows, has_more) = match rows {
+            Some(Some(rows)) => rows,
+            Some(None) => return Ok(ValueAnswer::TooOld(revision)),
+            None if listing.consistency == Consistency::Local
+                && state.revisions().index_of(revision).is_some() =>
+            {
                 let text = format!("{} has not reached revision {revision} yet", self.cx.named(self.cx.me));
                 return Err(ApiError::new(FailureKind::NotInSync, text));
             }
-            _ => return Ok(ValueAnswer::Foreign(revision)),
-        }
-        let next = following.map(|_| Position { revision, name: rows.last().map(|(name, _)| name.clone()) });
-        let values =
-            rows.into_iter().skip(mutant::is_on(Mutant::OmitListedValue).into()).map(|(name, holder)| {
-                let data =
-                    with_data.then(|| self.record_of(state, &holder)).transpose()?.as_ref().map(data_of);
-                let revision = state.revisions().at(holder.object.index);
-                Ok(ListedValue { name, revision, object: holder.id(), bytes: holder.bytes, data })
-            });
-        Ok(ValueAnswer::Page(ValuePage { values: values.collect::<ApiResult<_>>()?, revision, next }))
-    }
-}
-
-// The changes of values after a position. A member keeps nothing about a watch between two calls.
-
-/// A page of the changes after a position, and the entry of the change that follows it. None if some may be missing.
-fn events_after(
-    (view, state): (&View, &State),
-    partition: PartitionId,
-    prefix: &str,
-    (index, name): (LogIndex, Option<&str>),
-) -> Option<(Vec<Event>, Option<LogIndex>)> {
-    let name = if mutant::is_on(Mutant::RepeatWatchedChange) { Some("") } else { name };
-    let Some(events) = view.history.after(partition, index, name) else {
-        // Without the history, the state can still show that only other names were written.
-        let is_unchanged = !follows(state.revisions().last_change_besides_puts(partition), None, index, name)
-            && (view.index.values(partition, prefix, None))
-                .all(|(other, holder)| !follows(holder.object.index, Some(other), index, name));
-        return is_unchanged.then(Default::default);
-    };
-    let bytes =
-        |event: &Event| event.name.len() + event.value.as_ref().map_or(0, |value| value.bytes as usize);
-    let (events, following) = page(events.filter(|event| event.name.starts_with(prefix)).cloned(), bytes);
-    Some((events, following.map(|event| event.index)))
-}
-
-impl Values {
-    /// The changes that this member knows. If there are none, it waits for one.
-    pub(super) async fn wait_for_changes(
-        &self,
-        partition: PartitionId,
-        prefix: &str,
-        mut after: Option<Position>,
-        wait: Duration,
-    ) -> ApiResult<ValueAnswer> {
-        let end = self.cx.clock.now() + wait;
-        // From here on, a revision that this member has not reached is none of the group's.
-        self.quorum.share_confirmed_index(limits::FIND_WAIT).await?;
-        let (mut added, asked) = (self.cx.state.data_journal().subscribe(), after.clone());
-        loop {
-            let left = end.saturating_duration_since(self.cx.clock.now());
-            match self.changes_after(partition, prefix, after.as_ref()).await? {
-                ValueAnswer::Changes(page) if page.changes.is_empty() && !left.is_zero() => {
-                    after = Some(page.next)
-                }
-                // A snapshot has replaced the history during the wait. The next call asks the other members.
-                ValueAnswer::TooOld(revision) if after != asked => {
-                    return Ok(ValueAnswer::Changes(ChangePage {
-                        changes: Vec::new(),
-                        next: revision.into(),
-                    }));
-                }
-                answer => return Ok(answer),
-            }
-            let is_quiet =
-                tokio::time::timeout(left.min(limits::MEMBER_DEAD), added.changed()).await.is_err();
-            // The caller may reach members that learn of changes.
-            if is_quiet && !self.cx.has_primary_contact() {
-                self.quorum.share_confirmed_index(limits::FIND_WAIT).await?;
-            }
-        }
-    }
-
-    async fn changes_after(
-        &self,
-        partition: PartitionId,
-        prefix: &str,
-        after: Option<&Position>,
-    ) -> ApiResult<ValueAnswer> {
-        let (found, live) = self
-            .read_view(partition, |view, live| {
-                let state = &live.state;
-                let found = after.map_or(Ok(Default::default()), |Position { revision, name }| {
-                    // No group has revision 0, and it precedes those of all.
-                    match state.revisions().index_of(*revision).or((revision.0 == 0).then_some(LogIndex(0))) {
-                        Some(index) if index <= state.applied() => {
-                            let events =
-                                events_after((view, state), partition, prefix, (index, name.as_deref()));
-                            events.ok_or(ValueAnswer::TooOld(*revision))
-                        }
-                        _ => Err(ValueAnswer::Foreign(*revision)),
-                    }
-                });
-                (found, live.clone())
-            })
-            .await?;
-        let (state, (events, following)) = match found {
-            Ok(found) => (&live.state, found),
-            Err(answer) => return Ok(answer),
+            None => return Ok(ValueAnswer::Foreign(revision)),
         };
-        let mut changes = Vec::with_capacity(events.len());
-        let next_indexes = events.iter().skip(1).map(|event| Some(event.index)).chain([following]);
-        for (Event { index, name, value, .. }, next_index) in events.iter().zip(next_indexes) {
-            let value = match value.as_ref().and_then(|holder| Some((holder, holder.sealed.as_ref()?))) {
-                Some((_, sealed)) if !self.can_open(sealed.content.generation) => {
-                    return Ok(ValueAnswer::TooOld(
-                        after.map_or(state.revisions().at(*index), |at| at.revision),
-                    ));
-                }
-                Some((holder, sealed)) => Some(value_of(state, holder, &self.open_value(sealed)?)),
-                None => None,
+        let next =
+            has_more.then(|| Position { revision, name: rows.last().map(|(name, _)| name.to_string()) });
+        let mut values = Vec::with_capacity(rows.len());
+        for (name, holder) in rows.into_iter().skip(mutant::is_on(Mutant::OmitListedValue).into()) {
+            let is_replaced =
+                || state.data_object(holder.id()).is_none_or(|now| now.index != holder.object.index);
+            let data = match listing.with_data.then(|| self.record_of(state, &holder)).transpose() {
+                Err(_) if is_replaced() => return Ok(ValueAnswer::TooOld(revision)),
+                record => record?.as_ref().map(data_of),
             };
-            let (revision, ends_revision) = (state.revisions().at(*index), next_index != Some(*index));
-            changes.push(ValueChange { name: name.to_string(), revision, value, ends_revision });
+            let (name, object, details) =
+                (name.to_string(), holder.id(), Some(self.details_of(state, &holder)));
+            let revision = state.revisions().at(holder.object.index);
+            values.push(ListedValue { name, revision, object, bytes: holder.bytes, data, details });
         }
-        let last = changes.last().filter(|_| following.is_some()).map(ValueChange::position);
-        if changes.len() > 1 && mutant::is_on(Mutant::SkipWatchedChange) {
-            changes.remove(0);
-        }
-        let next = last.unwrap_or_else(|| state.revisions().at(state.applied()).into());
-        Ok(ValueAnswer::Changes(ChangePage { changes, next }))
-    }
-
-    /// Asks the other members for changes that this one lacks. They may have run for longer.
-    pub(super) async fn ask_for_changes(
-        &self,
-        call: &SlotCall,
-        prefix: &str,
-        after: &Option<Position>,
-        revision: Revision,
-    ) -> ApiResult<ValueAnswer> {
-        let request = ValueCall::Changes {
-            prefix: prefix.into(),
-            after: after.clone(),
-            wait_ms: 0,
-            is_second_opinion: true,
-        };
-        let limit = limits::ATTEMPT.min(call.time_left() / 2);
-        // On a first attempt, a member that cannot answer does not forward the call.
-        let call = SlotCall {
-            request: SlotRequest::Values(Box::new(request)),
-            tries: 1,
-            ranked: true,
-            ..call.clone()
-        };
-        let mut answers = FuturesUnordered::new();
-        for member in self.cx.other_members() {
-            answers.push(self.router.forward_to(member, ClientRequest::Slot(Box::new(call.clone())), limit));
-        }
-        let mut busy: Option<ApiError> = None;
-        while let Some(answer) = answers.next().await {
-            match answer {
-                Ok(Answer::Slot(reply)) => {
-                    if let SlotAnswer::Values(changes @ ValueAnswer::Changes(_)) = reply.answer {
-                        return Ok(changes);
-                    }
-                }
-                // It runs, and may have them.
-                Err(failure) if failure.kind == FailureKind::Busy => busy = Some(failure),
-                Ok(_) | Err(_) => {}
-            }
-        }
-        busy.map_or(Ok(ValueAnswer::TooOld(revision)), Err)
+        Ok(ValueAnswer::Page(ValuePage { values, revision, next }))
     }
 }

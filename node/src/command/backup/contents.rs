@@ -31,7 +31,8 @@ pub(crate) async fn inspect(
     process::harden_process()?;
     let mut backup = verify_backup(&options.file, &options.recovery_key)?;
     let state = backup.state();
-    let deleted = state.contents().count().saturating_sub(state.object_count());
+    let deleted =
+        state.deleted().kept_after(None).filter(|row| state.object(row.content.object).is_none()).count();
     let partitions = output::names(state.partitions().iter().map(|(_, row)| &row.name));
     let mut text = format!(
         "the backup is intact: {}\npartitions: {}, deleted objects that are kept: {deleted}",
