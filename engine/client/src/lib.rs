@@ -40,7 +40,7 @@ pub use connection::{
     Sockets, look_up, permission_advice, run_blocking,
 };
 pub use keyraft_core::{
-    clock, codec, domain, escape, events, fields, key_encoding, limits, mutant, simulation, staged_file,
-    text, time_format,
+    atomic_file, clock, codec, domain, escape, events, fields, key_encoding, limits, mutant, simulation,
+    staged_file, text, time_format,
 };
 pub use keyraft_protocol as protocol;

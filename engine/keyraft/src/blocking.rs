@@ -1,6 +1,7 @@
 //! The same interface for programs without async code. Every call blocks its thread, also inside async functions.
 //!
 //! The functions borrow what their async forms take, and have the same documentation. The examples are on the async types.
+//! A member is started and stopped with [`wait`].
 //!
 //! ```
 //! # doc_group::blocking(|_| {
@@ -26,6 +27,8 @@ pub use crate::host_configs::cluster::blocking::Cluster;
 pub use crate::host_configs::host_config::blocking::HostConfig;
 pub use crate::key_rings::ring::blocking::KeyRing;
 pub use crate::keys::key::blocking::Key;
+#[cfg(feature = "hsm-member")]
+pub use crate::member::runtime::wait;
 pub use crate::members::events::blocking::Events;
 pub use crate::values::handle::blocking::Values;
 pub use crate::values::watch::blocking::Watch;

@@ -6,20 +6,18 @@
 //!
 //! # First steps
 //!
-//! This program creates a group of one member, stores a secret, and signs with a key that stays in its token.
+//! This program runs a member, stores a secret, and signs with a key that stays in its token. Each of its copies makes the
+//! same [call](MemberOptions::open) at every start. With three addresses, the group survives the loss of one copy.
 //!
 //! ```
 //! # doc_group::with_options(async |_| {
-//! use keyraft::{KeySpec, MemberOptions};
+//! use keyraft::{KeySpec, MemberOptions, Peers};
 //!
 //! # /*
 //! let address = "127.0.0.1:7400";
-//! # */ let address = doc_group::address();
-//! let options = MemberOptions::new("keyraft-data", address)
-//!     .token_pin("1234-token")
-//!     .domain("shop", "a secret that all members share")
-//!     .recovery_key(std::fs::read("recovery.pem")?);
-//! let member = if options.exists() { options.start().await? } else { options.create_group("shop").await? };
+//! # */ let address = &doc_group::address();
+//! let peers = Peers::new([address], "a long random secret that all peers share");
+//! let member = MemberOptions::new("keyraft-data", address).peers(peers).open().await?;
 //!
 //! let group = member.group();
 //! group.values().put("db/password", "first").await?;
@@ -29,8 +27,7 @@
 //! # Ok(()) });
 //! ```
 //!
-//! `recovery.pem` is the public half of an RSA key, from `keyraft recovery-key create` or from OpenSSL. Only its private half
-//! opens backups. **A group without a [recovery key](MemberOptions::recovery_key) has no backups.**
+//! **A group without a [recovery key](create_recovery_key) has no backups.**
 //!
 //! The crate's directory `examples` has complete programs, among them a service for JWTs, a TLS server and a certificate
 //! authority.
@@ -53,7 +50,8 @@
 //! # Ok(()) });
 //! ```
 //!
-//! A [`Member`] runs in your process. Each further copy of the program joins once, with a secret invitation of its own and the
+//! A [`Member`] runs in your process. If its peers are not known in advance, the first copy of the program
+//! [creates](MemberOptions::create_group) the group. Each further copy joins once, with a secret invitation of its own and the
 //! same [domain](MemberOptions::domain). Afterwards it only [starts](MemberOptions::start). Changes need a majority of the
 //! members, so run three to survive the loss of one.
 //!
@@ -148,8 +146,9 @@
 //! ```
 //!
 //! If a member has lost its disk, [remove](Admin::remove_member) it, which reports [`Error::NotFinal`], and let it join
-//! again under its name. If all are lost,
-//! [restore](MemberOptions::restore_group) the group. A [`HostConfig`] says which members and sites applications use.
+//! again under its name. [`MemberOptions::open`] does both by itself. If a majority is lost,
+//! [continue with a survivor](MemberOptions::force_quorum). If all are lost,
+//! [restore](MemberOptions::restore_if_empty) the group. A [`HostConfig`] says which members and sites applications use.
 //!
 //! # Errors
 //!
@@ -248,6 +247,8 @@ pub use keys::key_type::KeyType;
 pub use keys::mechanism::Mechanism;
 pub use keys::wrapping::{Derivation, KeyWrap};
 #[cfg(feature = "hsm-member")]
+pub use member::force_quorum::Survivor;
+#[cfg(feature = "hsm-member")]
 pub use member::handle::Member;
 #[cfg(feature = "hsm-member")]
 pub use member::kmip_options::KmipOptions;
@@ -255,6 +256,8 @@ pub use member::kmip_options::KmipOptions;
 pub use member::options::MemberOptions;
 #[cfg(feature = "hsm-member")]
 pub use member::peers::Peers;
+#[cfg(feature = "hsm-member")]
+pub use member::recovery_key::{RecoveryKeyPair, create_recovery_key};
 #[cfg(feature = "hsm-member")]
 pub use member::restore::{Restored, verify_backup};
 pub use members::changes::{InviteOptions, Removal};

@@ -7,6 +7,7 @@ pub use crate::access::records::{Records, quotas_of, roles_by_client};
 pub use crate::access::{client_folder, files};
 pub use crate::backups::Download;
 pub use crate::calls::{Call, Objects, Requests};
+pub use crate::group::options::{find_option, parse_option};
 pub use crate::group::status;
 pub use crate::key_rings::ring::{group_epoch, retire_versions};
 pub use crate::keys::ciphers::Cipher;

@@ -21,6 +21,8 @@ mod key_rings;
 mod member_settings;
 #[path = "library/mistakes.rs"]
 mod mistakes;
+#[path = "library/open.rs"]
+mod open;
 #[path = "library/own_process.rs"]
 mod own_process;
 #[path = "library/peers.rs"]

@@ -15,6 +15,8 @@ pub enum Intent<'a> {
     Create(&'a ExpectedGroup),
     /// It joins no group, because the operator expects the state of a backup.
     Restore,
+    /// It joins the group of its peers if they have one, and has a backup otherwise.
+    JoinOrRestore,
 }
 
 #[derive(Debug)]
@@ -135,6 +137,21 @@ mod tests {
         }
         for third in [PeerAnswer::IsRemoved(false), PeerAnswer::Later("it has no quorum".into())] {
             assert!(matches!(restore("a", "b", Ok(third.clone())), Decision::Refused(_)), "{third:?}");
+        }
+    }
+
+    #[test]
+    fn peer_with_a_backup_joins_a_group_instead_of_restoring_it() {
+        let with_backup = |third| {
+            let answers = BTreeMap::from([("b".into(), only_joins("b")), ("c".into(), third)]);
+            decide("a", &set("abc"), Intent::JoinOrRestore, &answers)
+        };
+        assert!(matches!(with_backup(empty("c", "abc", false)), Decision::Create));
+        let invited = PeerAnswer::Invited(SecretBytes(vec![1].into()), ServingRole::Active);
+        assert!(matches!(with_backup(Ok(invited)), Decision::Join(..)));
+        let silent = Err(ApiError::new(FailureKind::Deadline, "silent"));
+        for third in [silent, Ok(PeerAnswer::Later("it has no quorum".into()))] {
+            assert!(matches!(with_backup(third.clone()), Decision::Wait(_)), "{third:?}");
         }
     }
 

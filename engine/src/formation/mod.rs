@@ -14,7 +14,7 @@ mod exchange; // one request and its answer
 
 pub(crate) use decision::{Decision, Intent, decide, differing_setting};
 pub use exchange::ask;
-pub(crate) use exchange::{EmptyPeer, Responder};
+pub(crate) use exchange::{EmptyPeer, Responder, ask_connected};
 
 use keyraft_core::domain::{HostPort, Name};
 use keyraft_core::limits;

@@ -1,15 +1,15 @@
 //! How a machine gets its group from its peers. [`crate::formation`] has the rules.
 
 use super::join::{join_through, reuse_or_create_tls_key};
-use super::{InitGroup, MemberConfig, StartError, data_dir};
+use super::{FIRST_MEMBER, InitGroup, MemberConfig, StartError, data_dir};
 use crate::context::internal;
-use crate::formation::{Decision, EmptyPeer, Formation, Intent, Responder, ask, decide};
+use crate::formation::{Decision, EmptyPeer, Formation, Intent, Responder, ask, ask_connected, decide};
 use crate::pauses::Pauses;
 use crate::transport::{PeerNetwork, pki};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use keyraft_core::domain::{ClusterEpoch, ServingRole};
+use keyraft_core::domain::{ClusterEpoch, GroupId, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_custody::admission::Invitation;
 use keyraft_protocol::{
@@ -49,6 +49,27 @@ pub fn find_group<'a>(
     group: Option<InitGroup>,
     network: &'a dyn PeerNetwork,
 ) -> BoxFuture<'a, Result<Found, StartError>> {
+    search(config, formation, group, false, network)
+}
+
+/// The same for a machine that has a backup, which prevents a new group. True if it has to restore that backup, and false
+/// if it has joined.
+pub async fn join_unless_peers_are_empty(
+    config: &MemberConfig,
+    formation: &Formation,
+    group: InitGroup,
+    network: &dyn PeerNetwork,
+) -> Result<bool, StartError> {
+    Ok(matches!(search(config, formation, Some(group), true, network).await?, Found::MustCreate(_)))
+}
+
+fn search<'a>(
+    config: &'a MemberConfig,
+    formation: &'a Formation,
+    group: Option<InitGroup>,
+    has_backup: bool,
+    network: &'a dyn PeerNetwork,
+) -> BoxFuture<'a, Result<Found, StartError>> {
     Box::pin(async move {
         data_dir::check_vacant(&config.dir)?;
         data_dir::prepare(&config.dir)?;
@@ -67,8 +88,9 @@ pub fn find_group<'a>(
         // A machine that remembers a group does not call itself empty.
         let is_blank = group.is_some() && !data_dir::removed::exists(&config.dir)?;
         // A peer that only joins expects no new group, which prevents one, but allows a restore.
-        let expects = applicant.expects.clone().filter(|_| is_blank && !formation.only_join);
-        let intent = expects.as_ref().map_or(Intent::Wait, Intent::Create);
+        let expects = applicant.expects.clone().filter(|_| is_blank && !formation.only_join && !has_backup);
+        let otherwise = if is_blank && has_backup { Intent::JoinOrRestore } else { Intent::Wait };
+        let intent = expects.as_ref().map_or(otherwise, Intent::Create);
         let (address, peers) = (config.advertise.clone(), formation.peers.clone());
         let answer = PeerAnswer::Empty { address, peers, expects: expects.clone() };
         let empty = Arc::new(EmptyPeer(Responder::new(formation.secret.clone())?, answer));
@@ -185,5 +207,37 @@ pub fn is_removed<'a>(
                 return Some(is_removed);
             }
         }
+    })
+}
+
+/// Asks the other peers once, and returns one that knows the join secret and has a group. None as soon as one belongs to
+/// the group `own`, because the list is then right for this member, and a stray peer must not keep it from starting.
+pub fn find_peer_of_other_group<'a>(
+    advertise: &'a str,
+    own: Option<GroupId>,
+    formation: &'a Formation,
+    network: &'a dyn PeerNetwork,
+) -> BoxFuture<'a, Option<(String, GroupId)>> {
+    let group_of = move |peer: String| async move {
+        let connection = network.connect_unverified(&peer).await.ok()?;
+        let group = connection.group()?;
+        if Some(group) == own {
+            return Some((peer, group));
+        }
+        let request = PeerRequest::IsRemoved(group, ClusterEpoch(0), FIRST_MEMBER);
+        let answer = ask_connected(&*connection, &formation.secret, &request).await.ok()?;
+        (!matches!(answer, PeerAnswer::Empty { .. })).then_some((peer, group))
+    };
+    let others = formation.peers.iter().filter(|peer| *peer != advertise);
+    let mut pending: FuturesUnordered<_> = others.cloned().map(group_of).collect();
+    Box::pin(async move {
+        let mut found = None;
+        while let Some(answer) = pending.next().await {
+            if answer.as_ref().is_some_and(|(_, group)| Some(*group) == own) {
+                return None;
+            }
+            found = found.or(answer);
+        }
+        found
     })
 }

@@ -107,18 +107,11 @@ fn option_note(option: GroupOption) -> &'static str {
 }
 
 pub(crate) fn find_option(name: &str) -> Result<&'static OptionInfo> {
-    OPTIONS.iter().find(|option| option.name == name).ok_or_else(|| {
-        let names: Vec<&str> = OPTIONS.iter().map(|option| option.name).collect();
-        let what = format!("there is no option '{name}'");
-        CommandError::usage(what, format!("the options are {}", names.join(", ")))
-    })
+    keyraft::operations::find_option(name).map_err(|(what, help)| CommandError::usage(what, help))
 }
 
 pub(crate) fn parse_option(name: &str, value: &str) -> Result<GroupOption> {
-    let option = find_option(name)?;
-    (option.parse)(value).ok_or_else(|| {
-        CommandError::usage(format!("{name} cannot be '{value}'"), format!("use {}", option.values))
-    })
+    keyraft::operations::parse_option(name, value).map_err(|(what, help)| CommandError::usage(what, help))
 }
 
 /// The options of a group with their values and meanings.

@@ -155,20 +155,12 @@ async fn change(
 }
 
 async fn wait_until_complete(client: Requests<'_>) -> Result<BackupKeys> {
-    let deadline = Clock.now() + client.limit;
-    loop {
-        let keys = client.request(typed::backup_keys()).await?;
-        if keys.complete == keys.recovery {
-            return Ok(keys);
-        }
-        if Clock.now() >= deadline {
-            let what = "the new recovery key is added, but not all keys are rewrapped for it yet";
-            let help = "follow that with 'keyraft recovery-key list'. If it still lists a key that you have \
-                        replaced as current, repeat this command then";
-            return Err(CommandError::new(Exit::CheckFailed, what, help));
-        }
-        tokio::time::sleep(limits::ROTATION_TASK_PAUSE).await;
-    }
+    client.wait_for_recovery_keys(tokio::time::sleep).await?.ok_or_else(|| {
+        let what = "the new recovery key is added, but not all keys are rewrapped for it yet";
+        let help = "follow that with 'keyraft recovery-key list'. If it still lists a key that you have \
+                    replaced as current, repeat this command then";
+        CommandError::new(Exit::CheckFailed, what, help)
+    })
 }
 
 fn report(keys: &BackupKeys, sentence: &str) -> CommandOutput {

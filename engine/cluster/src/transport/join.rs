@@ -85,6 +85,10 @@ impl JoinTarget for JoinClient {
         }
         .boxed()
     }
+
+    fn group(&self) -> Option<GroupId> {
+        Some(self.member.group)
+    }
 }
 
 /// The connection of a joining member to a member. All steps of a join use the same connection.

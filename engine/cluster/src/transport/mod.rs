@@ -78,7 +78,9 @@ pub use unix::{SOCKET_PATH_MAX_BYTES, bind_unix, check_socket_path, find_inacces
 
 use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{ClientCertificate, FeatureLevel, Fingerprint, Generation, MemberId, PartitionId};
+use keyraft_core::domain::{
+    ClientCertificate, FeatureLevel, Fingerprint, Generation, GroupId, MemberId, PartitionId,
+};
 use keyraft_protocol::{
     ApiError, ApiResult, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response, RetryAdvice,
 };
@@ -319,6 +321,11 @@ pub trait PeerNetwork: JoinConnector {
 pub trait JoinTarget: Send + Sync {
     /// Sends a request, and waits at most `deadline` for the answer.
     fn call(&self, request: JoinRequest, deadline: Duration) -> BoxFuture<'_, ApiResult<JoinAnswer>>;
+
+    /// The group that its certificate names. Simulated members have none.
+    fn group(&self) -> Option<GroupId> {
+        None
+    }
 }
 
 /// Why a member has not answered at an address.

@@ -4,6 +4,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixStream as Probe;
@@ -40,9 +41,8 @@ fn dir(path: &Path) -> &Path {
 /// for other users, which are identified by the kernel, has mode 0666 and a new directory 0711. The socket
 /// has its final mode from the start, because an application that is refused by a restarting member would not
 /// retry. An old socket without a process is removed first. An error if a process listens there, or if the
-/// path is not a socket.
+/// path is not a socket. Its directory may have a path of any length, but callers then need a shorter way to it.
 pub fn bind_unix(path: &Path, shared: bool) -> io::Result<UnixListener> {
-    check_socket_path(path)?;
     let dir = dir(path);
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
@@ -55,8 +55,13 @@ pub fn bind_unix(path: &Path, shared: bool) -> io::Result<UnixListener> {
     // creation are protected by a lock.
     let lock = File::open(dir)?;
     flock(&lock, FlockOperation::LockExclusive)?;
-    remove_stale(path)?;
-    let temporary_path = temporary_path(path);
+    let short = match path.file_name().filter(|_| check_socket_path(path).is_err()) {
+        Some(name) => Path::new(&format!("/proc/self/fd/{}", lock.as_raw_fd())).join(name),
+        None => path.into(),
+    };
+    check_socket_path(&short).or_else(|_| check_socket_path(path))?;
+    remove_stale(&short)?;
+    let temporary_path = temporary_path(&short);
     match fs::remove_file(&temporary_path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

@@ -171,6 +171,8 @@ pub enum Binding<'a> {
     Request(&'a [u8; 24]),
     /// The answer to this request.
     Answer(&'a Envelope),
+    /// The file with the PIN of an embedded token.
+    TokenPin,
 }
 
 impl Binding<'_> {
@@ -178,6 +180,7 @@ impl Binding<'_> {
         match self {
             Self::Request(challenge) => [b"request".as_slice(), challenge].concat(),
             Self::Answer(request) => [b"answer".as_slice(), &request.nonce].concat(),
+            Self::TokenPin => b"token PIN".to_vec(),
         }
     }
 }

@@ -9,6 +9,7 @@ pub(crate) mod admin;
 pub(crate) mod connect_options;
 mod coverage; // finds objects by name, and those that a member lacks
 pub(crate) mod handle;
+pub(crate) mod options;
 #[doc(hidden)]
 pub mod status; // the report from which all views of the status are made
 

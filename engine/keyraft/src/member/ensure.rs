@@ -141,6 +141,19 @@ pub async fn ensure_member(
     Ok(Ensured { existed, joined, restored, ..existing_member(dir)? })
 }
 
+/// For a vacant directory and a peer that has a backup. Like [`Origin::Peers`], but returns true instead of creating a
+/// group, and leaves the restore to the caller.
+pub(crate) async fn join_unless_peers_are_empty(
+    settings: MemberConfig,
+    new_token: Option<NewToken>,
+    formation: Formation,
+    group: InitGroup,
+) -> Result<bool, SetupError> {
+    prepare(&settings, new_token.as_ref(), true).await?;
+    member::try_token(&settings).await?;
+    Ok(member::join_unless_peers_are_empty(&settings, &formation, group, &Pinned).await?)
+}
+
 /// The member that the directory has already.
 pub fn existing_member(dir: &Path) -> Result<Ensured, SetupError> {
     let identity = data_dir::load(dir)?;

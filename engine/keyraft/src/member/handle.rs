@@ -108,6 +108,10 @@ impl From<SetupError> for Error {
             SetupError::Start(
                 error @ (StartError::CreatedOtherwise { .. } | StartError::JoinedOtherGroup { .. }),
             ) => Self::Refused(error.to_string()),
+            SetupError::Start(StartError::OnlyVoter(_) | StartError::QuorumReachable(_)) => Self::Refused(
+                "the group has not lost its majority, so nothing was changed: start this member as usual"
+                    .into(),
+            ),
             error => Self::Member(error.to_string()),
         }
     }

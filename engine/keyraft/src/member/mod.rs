@@ -9,16 +9,19 @@
 //! outlive the member, and must not keep its data directory open, so stopping it also ends their requests.
 //!
 //! `MemberOptions` fills in the engine's settings. Whether the member comes from a new group, an invitation, its
-//! peers or a backup, `ensure` brings it up, as it does for the commands.
+//! peers or a backup, `ensure` brings it up, as it does for the commands. Every way to start takes its settings from
+//! `MemberOptions::resolve`, which adds what follows from the peers' secret.
 
 #[doc(hidden)]
 pub mod ensure; // brings up a member, also for the commands
+pub(crate) mod force_quorum; // continues after the loss of a majority
 pub(crate) mod handle; // `Member`, and its start
 pub(crate) mod kmip_options;
 pub(crate) mod local_member; // requests to the running engine
 pub(crate) mod options;
 pub(crate) mod peers; // a group that forms itself
-mod recovery_key;
+pub(crate) mod recovery_key;
 pub(crate) mod restore;
-mod runtime; // the threads of members
+pub(crate) mod runtime; // the threads of members
 mod supervisor; // restarts the engine
+mod token_pin; // the PIN of an embedded token that the program has given none

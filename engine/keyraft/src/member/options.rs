@@ -1,11 +1,12 @@
 //! The settings with which a member in this process is created and started.
 
-use super::ensure::{Ensured, NewToken, Origin, ensure_member};
+use super::ensure::{Ensured, NewToken, Origin, ensure_member, existing_member};
 use super::handle::{Member, start};
-use super::recovery_key;
-use super::runtime::{spawn, spawn_cancellable};
+use super::peers::refuse_peer_of_other_group;
+use super::runtime::{spawn, spawn_blocking, spawn_cancellable};
+use super::{recovery_key, token_pin};
 use crate::error::fill_random;
-use crate::{Error, KmipOptions};
+use crate::{Error, KmipOptions, Peers};
 use keyraft_client::protocol::SecretBytes;
 use keyraft_custody::admission::{Domain, Invitation, JoinSecret};
 use keyraft_engine::formation::Formation;
@@ -23,7 +24,8 @@ use zeroize::Zeroizing;
 /// The longest election timeout. Raft computes with multiples of it.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// The settings of a member in this process. By default, it has an embedded token in its data directory.
+/// The settings of a member in this process. By default, it has an embedded token in its data directory. Most programs
+/// need only [`peers`](Self::peers) and [`open`](Self::open).
 ///
 /// If the future of [`create_group`](Self::create_group), [`join`](Self::join) or [`start`](Self::start) is dropped, its
 /// work continues in the background, and the member is then dropped.
@@ -65,6 +67,9 @@ pub struct MemberOptions {
     pub(crate) accepted_tokens: Vec<String>,
     pub(crate) accepts_unconfirmed_backup: bool,
     timeout: Option<Duration>,
+    pub(super) peers: Option<Peers>,
+    /// The file and the private recovery key of `restore_if_empty`.
+    pub(super) backup: Option<(PathBuf, Zeroizing<Vec<u8>>)>,
 }
 
 // The settings have room for shared objects of the program `keyraft` and of simulations, which no option sets.
@@ -98,6 +103,8 @@ impl MemberOptions {
             accepted_tokens: Vec::new(),
             accepts_unconfirmed_backup: false,
             timeout: None,
+            peers: None,
+            backup: None,
         }
     }
 
@@ -134,24 +141,26 @@ impl MemberOptions {
         self
     }
 
-    /// Sets the user PIN of the token. An embedded token is created with it.
+    /// Sets the user PIN of the token. An embedded token is created with it, and needs none if the member has
+    /// [peers](MemberOptions::peers).
     #[must_use]
     pub fn token_pin(self, pin: impl Into<String>) -> Self {
         Self { pin: Zeroizing::new(pin.into()), ..self }
     }
 
     /// Sets the cloning domain: its name, and a secret of at least 16 bytes. Only members with the same domain receive
-    /// the group's keys.
+    /// the group's keys. A member that has [peers](MemberOptions::peers) needs none.
     #[must_use]
     pub fn domain(self, name: impl Into<String>, secret: impl Into<String>) -> Self {
         Self { domain: (name.into(), Zeroizing::new(secret.into())), ..self }
     }
 
     /// Sets the public recovery key of a new group: RSA of 2048 to 4096 bits, as `openssl rsa -pubout` writes it, in PEM
-    /// or DER. Its private key restores backups, and belongs on no member.
+    /// or DER. [`create_recovery_key`](crate::create_recovery_key) makes one. Its private key restores backups, and belongs
+    /// on no member.
     ///
-    /// An existing group gets one only by `keyraft recovery-key add`. A member that is given one
-    /// logs the warning KR2306 if its group has none.
+    /// An existing group gets one only by [`Admin::add_recovery_key`](crate::Admin::add_recovery_key). A member that is
+    /// given one logs the warning KR2306 if its group has none.
     #[must_use]
     pub fn recovery_key(self, public_key: impl Into<Vec<u8>>) -> Self {
         Self { recovery_key: Some(public_key.into()), ..self }
@@ -206,7 +215,7 @@ impl MemberOptions {
     }
 
     /// Sets the path of the Unix socket. The default is `keyraft.sock` in the data directory, which only its owner can
-    /// enter.
+    /// enter. If that path has more than 107 bytes, callers need a shorter one to it, such as a relative path.
     #[must_use]
     pub fn socket(mut self, path: impl Into<PathBuf>) -> Self {
         self.member.socket = path.into();
@@ -264,7 +273,7 @@ impl MemberOptions {
     /// The data directory already contains a member, or an option is missing or wrong. After an interruption, the same
     /// call continues. It is refused if the group exists by then, and has another label, PIN, recovery key or locking.
     pub async fn create_group(&self, label: impl Into<String>) -> Result<Member, Error> {
-        let (config, group) = (self.config()?, self.new_group(label.into())?);
+        let (config, group) = (self.config_without_peers()?, self.new_group(label.into())?);
         self.check_recovery_choice()?;
         Ok(self.bring_up(config, Origin::NewGroup(group), None).await?.0)
     }
@@ -285,7 +294,7 @@ impl MemberOptions {
     /// Like [`MemberOptions::create_group`], or the group refuses the invitation, or an interrupted call has already
     /// joined another group.
     pub async fn join(&self, invitation: &str) -> Result<Member, Error> {
-        let config = self.config()?;
+        let config = self.config_without_peers()?;
         let invitation = Invitation::parse(invitation).map_err(|error| Error::Refused(error.to_string()))?;
         Ok(self.bring_up(config, Origin::Invitation(invitation), None).await?.0)
     }
@@ -299,8 +308,51 @@ impl MemberOptions {
     /// # Errors
     /// There is none, another process runs it, or its token or disk does not work.
     pub async fn start(&self) -> Result<Member, Error> {
-        let config = self.config()?;
-        spawn(start(config, None, self.call_timeout(), self.recovery_key.is_some())).await
+        let (config, formation) = self.resolve_existing().await?;
+        spawn(start(config, formation, self.call_timeout(), self.expects_recovery_key())).await
+    }
+
+    /// The checked settings and peers. The peers' secret gives a domain and a PIN, unless these options have their own.
+    pub(crate) async fn resolve(&self) -> Result<(MemberConfig, Option<Formation>), Error> {
+        let Some(peers) = self.peers.clone() else { return Ok((self.config()?, None)) };
+        let options = self.clone();
+        spawn_blocking(move || {
+            let formation = peers.formation(&options.member.advertise)?;
+            let options = options.or_domain_of(&formation.secret);
+            let mut config = options.config()?;
+            if options.stores_pin() {
+                let pin = token_pin::load_or_create(&config, &formation.secret, || peers.previous())?;
+                config.token.pin = Some(Pin::new(pin.to_string()));
+            }
+            Ok((config, Some(formation)))
+        })
+        .await
+    }
+
+    /// The same for a directory that must have a member. Nothing is written to another one.
+    pub(crate) async fn resolve_existing(&self) -> Result<(MemberConfig, Option<Formation>), Error> {
+        if self.peers.is_none() {
+            self.config()?;
+        }
+        existing_member(&self.member.dir)?;
+        self.resolve().await
+    }
+
+    /// A new group or an invitation would bypass the peers, which may have a group.
+    fn config_without_peers(&self) -> Result<MemberConfig, Error> {
+        match self.peers {
+            Some(_) => Err(Error::Refused("a member with MemberOptions::peers is started by open".into())),
+            None => self.config(),
+        }
+    }
+
+    fn stores_pin(&self) -> bool {
+        self.pin.is_empty() && self.peers.is_some() && self.member.module().is_none()
+    }
+
+    /// `open` does not demand a decision about backups, and so warns until there is one.
+    fn expects_recovery_key(&self) -> bool {
+        self.recovery_key.is_some() || self.peers.is_some() && !self.may_lack_recovery_key
     }
 
     /// Gives the data directory its member, and starts that.
@@ -313,14 +365,21 @@ impl MemberOptions {
         let (token, timeout) = (self.new_token()?, self.call_timeout());
         let is_alone = matches!(origin, Origin::NewGroup(_) | Origin::Backup(..));
         let waits_for_peers = matches!(origin, Origin::Peers(..));
-        let expects_recovery_key = !is_alone && self.recovery_key.is_some();
+        let expects_recovery_key = !is_alone && self.expects_recovery_key();
         let task = async move {
             let ensured = Box::pin(ensure_member(&config, token.as_ref(), origin)).await?;
             // A member starts tasks of its own, so its start is not cancelled.
-            let member = spawn(start(config, formation, timeout, expects_recovery_key)).await?;
+            let member =
+                spawn(start(config.clone(), formation.clone(), timeout, expects_recovery_key)).await?;
             if is_alone {
                 member.wait_for_new_group().await;
-            } else if waits_for_peers {
+            } else if let Some(formation) = formation {
+                // It listens before it asks, so of two members that start at once, at least one notices the other.
+                if let Err(error) = refuse_peer_of_other_group(&config, Some(ensured.group), &formation).await
+                {
+                    member.stop().await;
+                    return Err(error);
+                }
                 member.wait_until_formed().await?;
             }
             Ok((member, ensured))
@@ -333,7 +392,7 @@ impl MemberOptions {
         !self.domain.0.is_empty() || !self.domain.1.is_empty()
     }
 
-    pub(crate) fn or_domain_of(self, secret: &JoinSecret) -> Self {
+    fn or_domain_of(self, secret: &JoinSecret) -> Self {
         if self.has_domain() {
             self
         } else {
@@ -348,9 +407,10 @@ impl MemberOptions {
         if !self.is_locked && !self.accepted_tokens.is_empty() {
             return Err(Error::Refused("MemberOptions::accept_token needs MemberOptions::locked".into()));
         }
+        let parse = |key| recovery_key::parse(key, "MemberOptions::recovery_key");
         Ok(InitGroup {
             label,
-            recovery_key: self.recovery_key.as_deref().map(recovery_key::parse).transpose()?,
+            recovery_key: self.recovery_key.as_deref().map(parse).transpose()?,
             user_pin,
             locked: self.is_locked,
             accepted_tokens: self.accepted_tokens.clone(),
@@ -373,7 +433,12 @@ impl MemberOptions {
     /// What is wrong, under the name of its option.
     fn find_mistake(&self) -> Option<String> {
         let timings = self.member.timings;
-        let why = match self.member.check() {
+        let mut checked = self.member.clone();
+        // The program has not asked for the default socket, so that must not limit the path of its directory.
+        if checked.socket == MemberConfig::new(checked.dir.clone(), String::new()).socket {
+            checked.socket = PathBuf::new();
+        }
+        let why = match checked.check() {
             Err(InvalidSetting::Advertise) => {
                 return Some(format!("'{}' is not host:port", self.member.advertise));
             }
@@ -400,16 +465,15 @@ impl MemberOptions {
                            or enable keyraft's feature 'embedded-token'";
                 return Some(why.into());
             }
-            Ok(()) if self.pin.is_empty() => "token_pin is missing".into(),
+            Ok(()) if self.pin.is_empty() && !self.stores_pin() => "token_pin is missing".into(),
             Ok(()) => return None,
         };
         Some(format!("MemberOptions::{why}"))
     }
 
-    pub(crate) fn config(&self) -> Result<MemberConfig, Error> {
+    fn config(&self) -> Result<MemberConfig, Error> {
         if !self.has_domain() {
-            let why =
-                "MemberOptions::domain is missing: set it, or start a member that has peers with form_group";
+            let why = "MemberOptions::domain is missing: set it, or give the member MemberOptions::peers";
             return Err(Error::Refused(why.into()));
         }
         let (name, secret) = &self.domain;
@@ -423,15 +487,19 @@ impl MemberOptions {
 
     /// An embedded token is created with a random PIN of the security officer, which nobody needs: if the token is lost,
     /// a new one receives the keys from the group.
-    fn new_token(&self) -> Result<Option<NewToken>, Error> {
+    pub(super) fn new_token(&self) -> Result<Option<NewToken>, Error> {
         if self.member.module().is_some() {
             return Ok(None);
         }
-        let mut random = [0; 16];
-        fill_random(&mut random)?;
-        let so_pin = Pin::new(format!("{:032x}", u128::from_ne_bytes(random)));
-        Ok(Some(NewToken { label: "keyraft".into(), so_pin }))
+        Ok(Some(NewToken { label: "keyraft".into(), so_pin: Pin::new(random_secret()?) }))
     }
+}
+
+/// 128 random bits as text.
+pub(super) fn random_secret() -> Result<String, Error> {
+    let mut random = Zeroizing::new([0; 16]);
+    fill_random(&mut *random)?;
+    Ok(data_encoding::HEXLOWER.encode(&*random))
 }
 
 #[cfg(test)]

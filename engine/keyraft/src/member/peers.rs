@@ -1,15 +1,21 @@
-//! A group that forms itself.
+//! A group that forms itself, and the one call that starts its members.
 
-use super::ensure::Origin;
-use super::runtime::spawn_blocking;
+use super::ensure::{Origin, join_unless_peers_are_empty};
+use super::runtime::spawn_cancellable;
 use crate::{Error, Member, MemberOptions, Restored};
+use keyraft_client::domain::GroupId;
 use keyraft_custody::admission::JoinSecret;
 use keyraft_engine::formation::{Formation, check_peers};
+use keyraft_engine::member::{MemberConfig, find_peer_of_other_group};
+use keyraft_engine::transport::Pinned;
 use std::fmt;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
-/// The members of a group that [forms itself](MemberOptions::form_group), and the secret that admits them.
+/// The label of a group that `open` creates or joins.
+const LABEL: &str = "keyraft";
+
+/// The members of a group that [forms itself](MemberOptions::open), and the secret that admits them.
 ///
 /// ```
 /// let peers = keyraft::Peers::new(["a:7400", "b:7400", "c:7400"], "a long random secret that all peers share");
@@ -20,6 +26,7 @@ use zeroize::Zeroizing;
 pub struct Peers {
     addresses: Vec<String>,
     secret: Zeroizing<String>,
+    previous_secret: Option<Zeroizing<String>>,
     rejoin: bool,
     only_join: bool,
 }
@@ -37,20 +44,28 @@ impl fmt::Debug for Peers {
 
 impl Peers {
     /// The addresses of all members, as each gives its own to [`MemberOptions::new`], and a random secret of at least 32
-    /// characters. The secret does not expire. To replace it, start each member with the new one.
+    /// characters, such as that of `openssl rand -hex 32`. It does not expire, and gives all keys and values.
     ///
-    /// A single address gives a group of one member, for example in development. No other peer remembers that group, so
-    /// an empty data directory gives a new one, unless [`Peers::only_join`] is set.
+    /// No address, or only the own one, gives a group of one member, for example in development. No other peer remembers
+    /// that group, so an empty data directory gives a new one, unless [`Peers::only_join`] is set.
     pub fn new(
         addresses: impl IntoIterator<Item = impl Into<String>>,
         join_secret: impl Into<String>,
     ) -> Self {
         let addresses = addresses.into_iter().map(Into::into).collect();
-        Self { addresses, secret: Zeroizing::new(join_secret.into()), rejoin: false, only_join: false }
+        let secret = Zeroizing::new(join_secret.into());
+        Self { addresses, secret, previous_secret: None, rejoin: false, only_join: false }
+    }
+
+    /// Replaces the secret. Start one member after the other with the new secret, and with the old one here. The old one
+    /// then admits nobody and opens no data directory, so later starts do not need it.
+    #[must_use]
+    pub fn previous_secret(self, secret: impl Into<String>) -> Self {
+        Self { previous_secret: Some(Zeroizing::new(secret.into())), ..self }
     }
 
     /// Lets a member with an empty data directory take the place of a dead member with its name. A removed member joins
-    /// again at its next start, and keeps its old files in a subdirectory.
+    /// again at its next start, and keeps its old files in a subdirectory. [`MemberOptions::peers`] implies this.
     #[must_use]
     pub fn rejoin(self) -> Self {
         Self { rejoin: true, ..self }
@@ -62,10 +77,79 @@ impl Peers {
     pub fn only_join(self) -> Self {
         Self { only_join: true, ..self }
     }
+
+    /// Checks them for the member with this address. Blocks.
+    pub(super) fn formation(&self, own: &str) -> Result<Formation, Error> {
+        let alone = [own.to_string()];
+        let peers = check_peers(if self.addresses.is_empty() { &alone } else { &self.addresses[..] }, own);
+        Ok(Formation {
+            secret: join_secret(&self.secret, "Peers::new")?,
+            peers: peers.map_err(|error| Error::Refused(format!("the list of peers {error}")))?,
+            rejoin: self.rejoin,
+            only_join: self.only_join,
+            creation_request: None,
+            operators: Vec::new(),
+        })
+    }
+
+    /// Blocks.
+    pub(super) fn previous(&self) -> Result<Option<JoinSecret>, Error> {
+        self.previous_secret.as_ref().map(|text| join_secret(text, "Peers::previous_secret")).transpose()
+    }
+}
+
+fn join_secret(text: &str, function: &str) -> Result<JoinSecret, Error> {
+    JoinSecret::new(text.as_bytes()).map_err(|error| Error::Refused(format!("{function}: {error}")))
 }
 
 impl MemberOptions {
-    /// Starts this member in the group of its peers. All peers make the same call at every start, in any order.
+    /// Gives the member its peers, for [`MemberOptions::open`], and also for a restore and a forced quorum.
+    ///
+    /// Their secret takes the place of a [`MemberOptions::domain`], and of the [`MemberOptions::token_pin`] of an
+    /// embedded token. The data directory is then useless without the secret, so keep the secret elsewhere.
+    #[must_use]
+    pub fn peers(self, peers: Peers) -> Self {
+        self.with_peers(&peers.rejoin())
+    }
+
+    /// Starts this member in the group of its [peers](MemberOptions::peers). All of them make this call at every start,
+    /// in any order.
+    ///
+    /// | the data directory | the other peers | what happens |
+    /// | --- | --- | --- |
+    /// | has a member | | It starts, also without a quorum. A removed member joins again. |
+    /// | is empty | have a group | It joins, and replaces a dead member with its [name](MemberOptions::name). |
+    /// | is empty | **all** run and are empty | They create a group, or [restore](MemberOptions::restore_if_empty) one. |
+    /// | is empty | anything else | The call waits without a limit, and logs why as the warning KR1313. Drop the future to stop it. |
+    ///
+    /// The list of peers may change between starts. So a member that has run alone can be given peers with empty
+    /// directories, which join it.
+    ///
+    /// A group without a [recovery key](MemberOptions::recovery_key) has no backups. Each start then logs the warning
+    /// KR2306, unless [`MemberOptions::without_recovery_key`] is set.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let [a, b] = [doc_group::address(), doc_group::address()];
+    /// use keyraft::{MemberOptions, Peers};
+    ///
+    /// let peers = Peers::new([&a, &b], "a long random secret that all peers share");
+    /// let [one, two] = [("one", a), ("two", b)].map(|(dir, own)| MemberOptions::new(dir, own).peers(peers.clone()));
+    /// let (one, two) = tokio::try_join!(one.open(), two.open())?;
+    /// one.group().values().put("db/password", "first").await?;
+    /// assert!(two.group().values().get("db/password").await?.is_some());
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if an option is wrong, if the data directory has [another secret](Peers::previous_secret), or if
+    /// the peers that answer have another group than this member. Or see [`MemberOptions::form_group`].
+    pub async fn open(&self) -> Result<Member, Error> {
+        self.form(LABEL.into()).await
+    }
+
+    /// Like [`MemberOptions::open`], for a group with another label than `keyraft`. It replaces a dead member only with
+    /// [`Peers::rejoin`], and a new group needs a decision about its recovery key.
     ///
     /// If the data directory is empty, the member joins the group. A new group is created only if **all** peers run and
     /// none has one, so the first call waits for them without a limit, and logs why as the warning KR1313. Drop the
@@ -92,17 +176,14 @@ impl MemberOptions {
     /// An option is missing or wrong, the group refuses this member's domain or token, or it has another label,
     /// recovery key or locking than a new member expects.
     pub async fn form_group(&self, label: impl Into<String>, peers: &Peers) -> Result<Member, Error> {
-        let (options, formation) = self.with_peers(peers).await?;
-        let (config, group) = (options.config()?, self.new_group(label.into())?);
-        if !formation.only_join && !self.exists() {
+        if !peers.only_join && !self.exists() && self.backup.is_none() {
             self.check_recovery_choice()?;
         }
-        Ok(options.bring_up(config, Origin::Peers(formation.clone(), Some(group)), Some(formation)).await?.0)
+        self.clone().with_peers(peers).form(label.into()).await
     }
 
-    /// Restores a group that [forms itself](MemberOptions::form_group), like [`MemberOptions::restore_group`]. One peer
-    /// makes this call. The others join it with [`MemberOptions::form_group`] and empty data directories, and this one
-    /// calls that at its later starts.
+    /// [`MemberOptions::restore_group`] with these peers. One peer makes this call. The others join it with
+    /// [`MemberOptions::form_group`] and empty data directories, and this one calls that at its later starts.
     ///
     /// ```
     /// # doc_group::with_member(async |lost| {
@@ -125,21 +206,53 @@ impl MemberOptions {
         recovery_key: impl Into<Zeroizing<Vec<u8>>>,
         peers: &Peers,
     ) -> Result<(Member, Restored), Error> {
-        let (options, formation) = self.with_peers(peers).await?;
-        options.restore(backup.into(), recovery_key.into(), Some(formation)).await
+        self.clone().with_peers(peers).restore_group(backup, recovery_key).await
     }
 
-    /// These options with the domain that the peers imply, and the checked peers.
-    async fn with_peers(&self, peers: &Peers) -> Result<(Self, Formation), Error> {
-        let Peers { addresses, secret, rejoin, only_join } = peers.clone();
-        let secret = spawn_blocking(move || JoinSecret::new(secret.as_bytes())).await;
-        let secret = secret.map_err(|error| Error::Refused(format!("Peers::new: {error}")))?;
-        let options = self.clone().or_domain_of(&secret);
-        let peers = check_peers(&addresses, &options.config()?.advertise);
-        let peers = peers.map_err(|error| Error::Refused(format!("the list of peers {error}")))?;
-        Ok((
-            options,
-            Formation { peers, secret, rejoin, only_join, creation_request: None, operators: Vec::new() },
-        ))
+    fn with_peers(mut self, peers: &Peers) -> Self {
+        self.peers = Some(peers.clone());
+        self
     }
+
+    async fn form(&self, label: String) -> Result<Member, Error> {
+        let no_peers = || Error::Refused("MemberOptions::open needs MemberOptions::peers".into());
+        self.peers.as_ref().ok_or_else(no_peers)?;
+        let group = self.new_group(label)?;
+        let (config, formation) = self.resolve().await?;
+        let formation = formation.expect("it has peers");
+        if let Some((backup, key)) = self.backup.clone().filter(|_| !self.exists()) {
+            let search = join_unless_peers_are_empty(
+                config.clone(),
+                self.new_token()?,
+                formation.clone(),
+                group.clone(),
+            );
+            if spawn_cancellable(search).await? {
+                return Ok(self.restore(backup, key, config, Some(formation)).await?.0);
+            }
+        }
+        Ok(self.bring_up(config, Origin::Peers(formation.clone(), Some(group)), Some(formation)).await?.0)
+    }
+}
+
+/// Two groups behind one list of peers would both accept changes. `own` is None before a restore.
+pub(super) async fn refuse_peer_of_other_group(
+    config: &MemberConfig,
+    own: Option<GroupId>,
+    formation: &Formation,
+) -> Result<(), Error> {
+    let (address, formation) = (config.advertise.clone(), formation.clone());
+    let asked = async move { find_peer_of_other_group(&address, own, &formation, &Pinned).await };
+    let Some((peer, group)) = spawn_cancellable(asked).await else { return Ok(()) };
+    Err(Error::Refused(match own {
+        Some(own) => format!(
+            "{} has a member of group {own}, but its peer {peer} belongs to group {group}. Groups cannot be merged: \
+             correct the list of peers, or stop the members of the group that you give up, and empty their directories",
+            config.dir.display()
+        ),
+        None => format!(
+            "the peer {peer} runs group {group}, so nothing was restored. To join that group, call \
+             MemberOptions::open. To replace it, stop all of its members, and move their directories away"
+        ),
+    }))
 }

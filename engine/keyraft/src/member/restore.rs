@@ -1,10 +1,12 @@
 //! Verifies a backup, and creates a group from it.
 
 use super::ensure::Origin;
+use super::options::random_secret;
+use super::peers::refuse_peer_of_other_group;
 use super::runtime::spawn_blocking;
-use crate::error::fill_random;
 use crate::{BackupSummary, Error, Member, MemberOptions, blocking};
 use keyraft_engine::formation::Formation;
+use keyraft_engine::member::MemberConfig;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
@@ -51,6 +53,40 @@ impl MemberOptions {
         self
     }
 
+    /// Lets [`MemberOptions::open`] restore this backup instead of creating a new group. That happens only if **all**
+    /// peers run and are empty, so it is safe at every start: a member that exists starts, and an empty one joins the
+    /// group of its peers.
+    ///
+    /// The peer whose address comes first in alphabetical order restores. It reads the file only then, and fails if the
+    /// file is missing. If only other peers have this option, all wait. See [`MemberOptions::restore_group`] for what is
+    /// restored. The private recovery key opens every backup, so give it to the program only for as long as necessary.
+    ///
+    /// ```
+    /// # doc_group::with_options(async |_| {
+    /// # let own = doc_group::address();
+    /// let key = keyraft::create_recovery_key().await?;
+    /// let peers = keyraft::Peers::new([&own], "a long random secret that all peers share");
+    /// let options = keyraft::MemberOptions::new("data", own).peers(peers).recovery_key(key.public);
+    /// let member = options.open().await?;
+    /// member.group().values().put("db/password", "first").await?;
+    /// member.group().admin().backup_to_file("data.backup").await?;
+    /// member.stop().await;
+    ///
+    /// std::fs::remove_dir_all("data")?;
+    /// let member = options.restore_if_empty("data.backup", key.private).open().await?;
+    /// assert!(member.group().values().get("db/password").await?.is_some());
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn restore_if_empty(
+        mut self,
+        backup: impl Into<PathBuf>,
+        recovery_key: impl Into<Zeroizing<Vec<u8>>>,
+    ) -> Self {
+        self.backup = Some((backup.into(), recovery_key.into()));
+        self
+    }
+
     /// Creates a group from a backup, with this member as its only one, and starts it. This is for a group that is lost:
     /// its old members cannot return, and new ones join by invitation.
     ///
@@ -59,9 +95,9 @@ impl MemberOptions {
     /// and then [resume](crate::Admin::resume_all_clients) them, or give them
     /// [new credentials](crate::Admin::replace_client_key). A locked group may need [`MemberOptions::accept_token`].
     ///
-    /// The options of a group that [forms itself](MemberOptions::form_group) need no [`MemberOptions::domain`] here
-    /// either. Its peers can join once this member has been stopped, and started with [`MemberOptions::form_group`].
-    /// [`MemberOptions::restore_with_peers`] does both in one call.
+    /// With [`MemberOptions::peers`], this is refused if a peer answers that it has a group, and empty peers can join
+    /// at once. Unlike [`MemberOptions::restore_if_empty`], it does not wait for silent peers, which may still have the
+    /// group. Without peers and a [`MemberOptions::domain`], nobody can join until the member is started with them.
     ///
     /// ```
     /// # doc_group::with_member(async |lost| {
@@ -84,22 +120,24 @@ impl MemberOptions {
         recovery_key: impl Into<Zeroizing<Vec<u8>>>,
     ) -> Result<(Member, Restored), Error> {
         let mut options = self.clone();
-        if !self.has_domain() {
+        if !self.has_domain() && self.peers.is_none() {
             // The domain only admits other members, and `form_group` brings the one of its peers.
-            let mut random = [0; 16];
-            fill_random(&mut random)?;
-            options = options.domain("keyraft", format!("{:032x}", u128::from_ne_bytes(random)));
+            options = options.domain("keyraft", random_secret()?);
         }
-        options.restore(backup.into(), recovery_key.into(), None).await
+        let (config, formation) = options.resolve().await?;
+        if let Some(formation) = &formation {
+            refuse_peer_of_other_group(&config, None, formation).await?;
+        }
+        options.restore(backup.into(), recovery_key.into(), config, formation).await
     }
 
     pub(crate) async fn restore(
         &self,
         path: PathBuf,
         key: Zeroizing<Vec<u8>>,
+        config: MemberConfig,
         formation: Option<Formation>,
     ) -> Result<(Member, Restored), Error> {
-        let config = self.config()?;
         let backup = spawn_blocking(move || blocking::open_backup(&path, &key))
             .await?
             .accepting(&self.accepted_tokens)

@@ -1,9 +1,11 @@
 //! The threads of the members in this process. Callers need no async runtime, and may block any of their own threads.
 
 use std::cell::OnceCell;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::Thread;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
@@ -48,6 +50,43 @@ pub(crate) fn block_on<T: Send + 'static>(
     let (sender, result) = sync_channel(1);
     RUNTIME.spawn(async move { drop(sender.send(task.await)) });
     result.recv_timeout(limit)
+}
+
+/// Completes a future of this library on the calling thread, which it blocks. This is the blocking form of all functions
+/// of [`MemberOptions`](crate::MemberOptions) and [`Member`](crate::Member), and of
+/// [`create_recovery_key`](crate::create_recovery_key). It needs the feature `member` or `hsm-member`.
+///
+/// ```
+/// # doc_group::blocking(|_| {
+/// # let own = doc_group::address();
+/// use keyraft::{MemberOptions, Peers, blocking::wait};
+///
+/// let peers = Peers::new([&own], "a long random secret that all peers share");
+/// let member = wait(MemberOptions::new("data", own).peers(peers).open())?;
+/// let values = member.group().blocking().values();
+/// values.put("db/password", "first")?;
+/// assert!(values.get("db/password")?.is_some());
+/// wait(member.stop());
+/// # Ok(()) });
+/// ```
+pub fn wait<T>(future: impl Future<Output = T>) -> T {
+    struct Unpark(Thread);
+
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+
+    // Inside a task of the program, tokio would otherwise hold back a wake-up until that task yields.
+    let mut future = pin!(tokio::task::unconstrained(future));
+    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => std::thread::park(),
+        }
+    }
 }
 
 /// Runs blocking work that asks no group, and waits for its result in any async runtime.

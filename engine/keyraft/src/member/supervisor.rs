@@ -62,7 +62,7 @@ pub(crate) async fn supervise(
         let error = tokio::select! {
             error = Box::pin(engine.failed_with_probe(&probe)) => error,
             () = removed_before_start(&config.dir, formation.as_ref()) => {
-                let reason = "the member was removed from its group: stop it, and call form_group again".into();
+                let reason = "the member was removed from its group: stop it, and call open or form_group again".into();
                 FatalError { reason, restart_helps: false }
             }
             _ = &mut stop => break,
