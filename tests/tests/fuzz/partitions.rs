@@ -314,6 +314,7 @@ pub fn commands() -> Vec<Command> {
     ];
     commands.extend(crate::ceremonies::commands());
     commands.extend(crate::standing::commands());
+    commands.extend(crate::values::commands());
     commands.extend(crate::approvals::commands());
     commands.extend(of_objects.map(|change| Command::of_objects(request, author(), change)));
     commands.extend(of_values.map(|change| Command::of_objects(request, author(), change)));

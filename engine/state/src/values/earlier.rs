@@ -99,7 +99,8 @@ impl EarlierContents {
             partition,
             began_ms: None,
         });
-        if let Some(surplus) = self.of(value).nth_back(VALUE_VERSIONS_MAX - 1).map(|row| row.content) {
+        let surplus = self.of(value).nth_back(VALUE_VERSIONS_MAX - 1).map(|row| row.content);
+        if let Some(surplus) = surplus {
             self.remove(surplus);
         }
         while let Some(oldest) = self.crowded(partition).and_then(|crowded| self.oldest_in(crowded)) {

@@ -1,8 +1,12 @@
-use super::*;
+mod earlier;
+mod leases;
+
 use crate::tests::fixtures::{apply, group_of_three, info, object, request_context};
-use crate::{Author, CommandResult, Finalization};
+use crate::*;
 use keyraft_core::codec;
-use keyraft_core::domain::{MemberId, Revision, Version};
+use keyraft_core::domain::{
+    Expiry, ManagementChange, PartitionChange, PartitionId, Revision, ValueLeaseId, ValueOutcome, Version,
+};
 use keyraft_core::limits::FORCED_GAP;
 
 fn group() -> State {
@@ -42,6 +46,84 @@ fn effects(state: &mut State, command: Command) -> Effects {
 fn changed(state: &State, id: u64) -> CommandResult {
     let revision = state.revisions().at(state.applied());
     CommandResult::Request(RequestState::Value(ValueOutcome::Changed { revision, object: ObjectId(id) }))
+}
+
+/// Without a repeated request id, and with an entry that every member can store and read again.
+fn run(state: &mut State, command: impl FnOnce(u64) -> Command) -> Effects {
+    let effects = effects(state, command(state.applied().0));
+    assert_eq!(codec::decode(&codec::encode(state).expect("encodes"), 99_999).as_ref(), Ok(&*state));
+    let contents = Vec::from_iter(state.contents());
+    assert!(contents.is_sorted() && contents.iter().all(|content| state.has_content(*content)));
+    let by_generation: usize = state.smks().map(|smk| state.content_count_of(smk.generation)).sum();
+    assert_eq!([state.content_count(), by_generation], [contents.len(); 2]);
+    effects
+}
+
+/// The bucket of each step is its position.
+fn transaction(state: &State, steps: Vec<ValueStep>) -> ValueTransaction {
+    ValueTransaction {
+        basis: state.applied(),
+        generation: Generation(1),
+        checked: Vec::new(),
+        expiring: Vec::new(),
+        is_unconditional: false,
+        at: UnixMillis(1),
+        steps: Ok((0..).zip(steps).collect()),
+    }
+}
+
+fn commit(state: &mut State, steps: Vec<ValueStep>) -> Effects {
+    let transaction = transaction(state, steps);
+    run(state, |sequence| change(sequence, ObjectChange::Transact(transaction)))
+}
+
+fn put(id: u64, version: u32) -> ValueStep {
+    ValueStep::Put(data(id, version), Expiry::Never)
+}
+
+fn manage(state: &mut State, name: &str, change: PartitionChange) -> Effects {
+    let change = Box::new(ManagementChange::Partition(name.parse().expect("is a name"), change));
+    run(state, |sequence| Command::Manage { request: request_context(1, 1, sequence, 0), change })
+}
+
+fn step_timer(state: &mut State, elapsed_ms: u64) {
+    let since = state.deleted().marks().aged;
+    run(state, |_| Command::AgeKept { since, elapsed_ms });
+}
+
+#[test]
+fn transaction_changes_all_its_values_under_one_revision_or_none() {
+    let mut state = group();
+    commit(&mut state, vec![put(1, 1), put(2, 1)]);
+    manage(&mut state, "default", PartitionChange::Protect(vec![ObjectId(2)]));
+    let mut before = state.clone();
+    let refused = commit(&mut state, vec![ValueStep::Delete(ObjectId(1)), put(3, 1), put(2, 2)]);
+    let protected = CommandResult::Rejected(PartitionRejection::Protected(ObjectId(2)).into());
+    assert_eq!(refused, Effects { outcome: protected, ..Effects::default() });
+    before.skip(state.applied());
+    assert_eq!(state, before);
+
+    let done = commit(&mut state, vec![put(3, 1), ValueStep::Absent, ValueStep::Delete(ObjectId(1))]);
+    let (revision, objects) =
+        (state.revisions().at(state.applied()), vec![Some(ObjectId(3)), None, Some(ObjectId(1))]);
+    assert_eq!(
+        done.outcome,
+        CommandResult::Request(RequestState::Value(ValueOutcome::Committed { revision, objects }))
+    );
+    let new = state.data_object(ObjectId(3)).expect("exists");
+    assert_eq!(done.data_changes, [DataChange::Set(new), DataChange::Deleted(ObjectId(1))]);
+    assert_eq!((new.index, state.pending().count()), (state.applied(), 0));
+}
+
+#[test]
+fn transaction_is_rejected_if_a_name_that_it_only_checks_was_written() {
+    let mut state = group();
+    let late = ValueTransaction { checked: vec![1], ..transaction(&state, vec![put(3, 1)]) };
+    commit(&mut state, vec![ValueStep::Absent, put(1, 1)]);
+    let outcome = apply(&mut state, change(99, ObjectChange::Transact(late.clone())));
+    assert_eq!(outcome, CommandResult::Rejected(Rejection::NameChanged));
+    apply(&mut state, change(99, ObjectChange::Transact(ValueTransaction { checked: vec![2], ..late })));
+    assert!(state.data_object(ObjectId(3)).is_some());
 }
 
 #[test]
@@ -131,7 +213,7 @@ fn encoding_is_unchanged() {
     let actions = [
         ValueAction::Put(data(3, 2)),
         ValueAction::Delete(vec![ObjectId(3)], UnixMillis(4)),
-        ValueAction::Nothing(outcome),
+        ValueAction::Nothing(outcome.clone()),
     ];
     let changes = actions.map(|action| {
         let write = ValueWrite {

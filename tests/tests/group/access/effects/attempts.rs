@@ -143,6 +143,13 @@ fn commands() -> Vec<Attempt> {
             by(Reveal, kind, "ValueCall::Get", "value get NAME --partition p"),
             by(Replace, kind, "ValueCall::Write", "value put NAME --partition p --in other-content"),
             by(Destroy, kind, "ValueCall::Write", "value delete NAME --partition p"),
+            by(Reveal, kind, "ValueCall::Versions", "value get NAME --version 1 --partition p"),
+            by(
+                Replace,
+                kind,
+                "ValueCall::Transact",
+                "value put NAME --partition p --in other-content --expires 1h",
+            ),
         ];
         let second = "key import data other-content --label NAME --partition p --allow-duplicate";
         let all = all.map(|attempt| if kind == Value { attempt } else { attempt.never() });
@@ -209,6 +216,32 @@ fn calls(interface: Interface) -> Vec<Attempt> {
             by(Destroy, kind, "ValueCall::Write", |group, it| done(group.values().delete(&it.name))),
         ]
     };
+    let of_values = [
+        by(Reveal, Value, "ValueCall::Range", |group, it| {
+            Ok(contents(&group.values().prefix(&it.name).limit(1).read()?.values))
+        }),
+        by(Reveal, Value, "ValueCall::Versions", |group, it| {
+            Ok(contents(&group.values().get_version(&it.name, 1)?))
+        }),
+        by(Replace, Value, "ValueCall::Transact", |group, it| {
+            done(
+                group
+                    .values()
+                    .txn()
+                    .put(format!("beside {}", it.name), "new")
+                    .put(&it.name, "other")
+                    .commit(),
+            )
+        }),
+        by(Destroy, Value, "ValueCall::Transact", |group, it| {
+            done(group.values().txn().delete(&it.name).commit())
+        }),
+        by(Destroy, Value, "ValueCall::EndLease", |group, it| {
+            let lease = group.values().lease(std::time::Duration::from_secs(60))?;
+            lease.put(&it.name, "other")?;
+            done(lease.end())
+        }),
+    ];
     let watch = by(Reveal, Value, "ValueCall::Changes", |group, it| {
         let first = group.values().list("no such prefix")?.revision;
         let before = keyraft::Revision::from(u64::from(first) - 4);
@@ -233,7 +266,7 @@ fn calls(interface: Interface) -> Vec<Attempt> {
         .except(if interface.is_operator() { &[Guard::Rule] } else { &[] }),
         if interface.is_operator() { grant.except(UNPROTECTED) } else { grant.never() },
     ];
-    [&of_data(Value)[..], &of_data(KmipSecret).map(Attempt::never), &[watch], &of_keys].concat()
+    [&of_data(Value)[..], &of_data(KmipSecret).map(Attempt::never), &[watch], &of_values, &of_keys].concat()
 }
 
 fn scripts() -> Vec<Attempt> {

@@ -5,12 +5,13 @@ use super::rows::{rows, within};
 use super::setup::{Setup, UNUSED_HANDLE, aes, handle, secret, template};
 use cryptoki_sys::*;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, Mechanism, ObjectId, Parameters, UseKind,
+    AttributeType as A, AttributeValue as V, Attributes, Mechanism, ObjectId, Parameters, Revision, UseKind,
+    ValueLeaseId,
 };
 use keyraft_protocol::Persistence::{self, Protected, Replicated, Session};
 use keyraft_protocol::{
-    Batch, BatchPart, Condition, Consistency, CreateMethod as C, KeyManagement as K, KeyRef, Role,
-    SlotAnswer, SlotRequest as S, ValueCall, ValueCondition,
+    Batch, BatchPart, Condition, Consistency, CreateMethod as C, KeyManagement as K, KeyRef, NameRange, Role,
+    SlotAnswer, SlotRequest as S, Transaction, ValueCall, ValueCondition,
 };
 use keyraft_tests::clients::{PIN, SO_PIN};
 
@@ -200,10 +201,21 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
         S::ReadValue(_) => [(S::ReadValue(object), READS)];
         S::ReadAhead { .. } => [(S::ReadAhead { object, next: vec![spare] }, READS)];
         S::Values(_) => {
-            let (name, condition) = (String::from("value"), ValueCondition::Always);
-            let get = ValueCall::Get { name: name.clone(), consistency: Consistency::Linearizable };
-            let put = ValueCall::Write { change: change(), name, data: Some(secret("secret")), condition };
-            [(get, uses(Yes)), (put, changes(Yes))].map(|(call, mut row)| {
+            let (name, condition, consistency) = (|| String::from("value"), ValueCondition::Always, Consistency::Linearizable);
+            let (names, lease) = (NameRange::Prefix(name()), ValueLeaseId(1));
+            let delete = Transaction { conditions: Vec::new(), writes: vec![("absent".into(), None)] };
+            [
+                (ValueCall::Get { name: name(), consistency }, uses(Yes)),
+                (ValueCall::Range { names, after: None, limit: 1, with_data: true, consistency }, uses(Yes)),
+                (ValueCall::Versions { name: name(), version: None, consistency }, uses(Yes)),
+                (ValueCall::AwaitLock { name: name(), token: Revision(1), wait_ms: 0 }, uses(Yes)),
+                (ValueCall::Write { change: change(), name: name(), data: Some(secret("secret")), condition }, changes(Yes)),
+                (ValueCall::Transact(change(), delete), changes(Yes)),
+                (ValueCall::GrantLease(change(), 1000), changes(Yes)),
+                (ValueCall::RenewLease(lease), changes(Yes)),
+                (ValueCall::EndLease(change(), lease), changes(Yes)),
+            ]
+            .map(|(call, mut row)| {
                 row[Column::MemberSlot as usize] = REJECTED;
                 (S::Values(call.into()), row)
             })
