@@ -98,14 +98,18 @@ impl PartitionAccess {
                 Self { needs: officer, ..user }
             }
             SlotRequest::Manage(_) => Self { needs: Needs::Operator, ..user },
-            SlotRequest::Values(call) if call.is_write() => Self { needs: officer, ..user },
             SlotRequest::Values(call) => match &**call {
                 ValueCall::Changes { after, .. }
                 | ValueCall::List { after, .. }
                 | ValueCall::Range { after, .. } => {
                     Self { reads_from: after.as_ref().map(|at| at.revision), ..user }
                 }
-                _ => user,
+                ValueCall::Get { .. } | ValueCall::Versions { .. } | ValueCall::AwaitLock { .. } => user,
+                ValueCall::Write { .. }
+                | ValueCall::Transact(..)
+                | ValueCall::GrantLease(..)
+                | ValueCall::RenewLease(_)
+                | ValueCall::EndLease(..) => Self { needs: officer, ..user },
             },
         }
     }
