@@ -29,7 +29,7 @@ const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 /// A label that tries to add a field and a line to an export.
 const LABEL: &str = "web\\ suser=root\nx";
 
-fn directory(group: &Group, index: usize) -> PathBuf {
+pub(super) fn directory(group: &Group, index: usize) -> PathBuf {
     audit::directory(&group.members[index].data())
 }
 
@@ -39,7 +39,7 @@ async fn export(group: &Group, index: usize, arguments: &[&str]) -> String {
     output.stdout
 }
 
-async fn records(group: &Group, index: usize) -> Vec<Record> {
+pub(super) async fn records(group: &Group, index: usize) -> Vec<Record> {
     export(group, index, &[]).await.lines().map(|line| Record::parse(line.as_bytes()).expect(line)).collect()
 }
 

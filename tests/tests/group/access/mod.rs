@@ -3,6 +3,7 @@
 pub(crate) mod approvals; // commands that need several operators
 pub(crate) mod audit; // the audit log
 mod audit_find; // recorded uses, and the logs of all members
+mod audit_values; // the records of values
 mod certificates; // rotation of the CA, and renewal
 mod clients; // applications on other machines
 mod effects; // every effect through every interface against every guard

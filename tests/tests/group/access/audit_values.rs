@@ -1,0 +1,108 @@
+//! The audit records of values: transactions, leases, expiry, and reads that are repeated.
+
+use super::audit::{directory, records};
+use keyraft::{ConnectOptions, Values};
+use keyraft_engine::audit::{Outcome, Record};
+use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::clients::{PIN, set_user_pin};
+use keyraft_tests::commands::run_json;
+use keyraft_tests::disk::TestDisk;
+use keyraft_tests::{Group, eventually, root};
+use std::time::Duration;
+
+async fn application(group: &Group) -> Values {
+    set_user_pin(group).await;
+    let options = ConnectOptions::new().member(group.members[0].socket.path()).pin(PIN);
+    keyraft::Group::connect_with(options.timeout(Duration::from_secs(5))).expect("has a member").values()
+}
+
+/// The label and the details of each successful record of an action.
+fn shown(records: &[Record], action: &str) -> Vec<String> {
+    let show = |record: &Record| {
+        let details = record.details.iter().map(|(name, value)| format!("{name}={value}"));
+        Vec::from_iter(record.label.clone().into_iter().chain(details)).join(" ")
+    };
+    records.iter().filter(|it| it.action == action && it.outcome == Outcome::Ok).map(show).collect()
+}
+
+#[tokio::test]
+async fn transactions_leases_and_expiry_are_recorded() {
+    let group = Group::form(&[Embedded]).await;
+    let values = application(&group).await;
+    let first = values.put("old", "x").await.expect("puts");
+    let transaction = values.txn().put_expiring("brief", "x", Duration::from_secs(1)).delete("old");
+    let second = transaction.commit().await.expect("commits");
+    let lease = values.lease(Duration::from_secs(600)).await.expect("is granted");
+    lease.end().await.expect("ends");
+    let all = eventually(async || {
+        let all = records(&group, 0).await;
+        let is_complete = ["value expire", "lease end"].iter().all(|action| !shown(&all, action).is_empty());
+        if is_complete { Ok(all) } else { Err(format!("{all:#?}")) }
+    })
+    .await;
+    assert_eq!(
+        shown(&all, "value put"),
+        [format!("old revision={first}"), format!("brief life_ms=1000 revision={second} writes=2")]
+    );
+    assert_eq!(shown(&all, "value delete"), [format!("old revision={second} writes=2")]);
+    let last = |action: &str| all.iter().rfind(|record| record.action == action).expect(action);
+    assert_eq!(last("value expire").objects, last("value put").objects);
+    assert_eq!(last("lease grant").details["lease"], last("lease end").details["lease"]);
+    let of_transaction = all.iter().filter(|record| record.request == last("value delete").request);
+    assert_eq!(
+        Vec::from_iter(of_transaction.map(|record| record.outcome)),
+        [Outcome::Requested, Outcome::Requested, Outcome::Ok, Outcome::Ok]
+    );
+}
+
+#[tokio::test]
+async fn repeated_reads_are_counted_and_each_new_content_is_recorded() {
+    let mut group = Group::form(&[Embedded]).await;
+    let values = application(&group).await;
+    let first = values.put("config", "first").await.expect("puts");
+    for _ in 0..500 {
+        values.get("config").await.expect("gets");
+    }
+    let second = values.put("config", "second").await.expect("puts");
+    let third = values.put("config", "third").await.expect("puts");
+    values.list("con").await.expect("lists");
+    values.local_reads().get("config").await.expect("gets");
+    values.get_version("config", 2).await.expect("gets").expect("is kept");
+    group.stop(0).await;
+    assert_eq!(
+        shown(&records(&group, 0).await, "read-value"),
+        [
+            format!("config revision={first}"),
+            format!("config revision={third}"),
+            format!("config revision={second} version=2"),
+            format!("config count=500 first_revision={first} revision={third}"),
+        ]
+    );
+}
+
+#[tokio::test]
+async fn group_that_stops_without_its_log_answers_only_what_is_on_disk() {
+    if !root("mounting a small file system") {
+        return;
+    }
+    let mut group = Group::prepare(&[Embedded]);
+    std::fs::create_dir_all(directory(&group, 0)).expect("creates");
+    let disk = TestDisk::mount(&directory(&group, 0), 40);
+    group.create_group().await;
+    let values = application(&group).await;
+    run_json(&group, "option set audit_full stop").await;
+    values.put("unread", "x").await.expect("puts");
+    for count in 1..=12 {
+        values.put("busy", "x").await.expect("puts");
+        assert_eq!(shown(&records(&group, 0).await, "value put").len(), count + 1);
+        for _ in 0..2 {
+            values.get("busy").await.expect("gets");
+        }
+        assert_eq!(shown(&records(&group, 0).await, "read-value").len(), count);
+    }
+    disk.fill();
+    for name in ["unread", "unread", "busy"] {
+        let refusal = values.get(name).await.expect_err("has no record");
+        assert!(refusal.to_string().contains("audit log"), "{refusal}");
+    }
+}
