@@ -102,6 +102,7 @@
 //!   with the next entry, or a moment later.
 
 mod applied_state; // the applied state, and what has changed in it
+mod commit_notices; // when followers are told of a commit
 mod conflicts; // what the comparison of histories has found
 mod disk_budget; // when space is freed, and when data is refused
 mod disk_keeper; // keeps the use of the disk within its bound

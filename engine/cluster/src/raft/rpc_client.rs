@@ -1,5 +1,6 @@
 //! Sends Raft requests to other members.
 
+use super::commit_notices::merge_commit_notices;
 use super::history_check::{Admission, HistoryCheck};
 use super::leader_transfers::LeaderTransfers;
 use super::message::{
@@ -10,16 +11,14 @@ use super::rollback_detector::{RequiredLog, RollbackDetector};
 use super::state_machine::Snapshot;
 use crate::blocking;
 use futures::future::BoxFuture;
-use futures::stream::{BoxStream, Stream, StreamExt};
+use futures::stream::{BoxStream, Stream};
 use keyraft_core::codec::CodecError;
 use keyraft_core::domain::{ContentKey, Envelope, MemberId};
-use keyraft_core::limits::{
-    APPEND, APPEND_MAX_BYTES, COMMIT_NOTICE_DELAY, SNAPSHOT_CHUNK, SNAPSHOT_CHUNK_MAX_BYTES,
-};
+use keyraft_core::limits::{APPEND, APPEND_MAX_BYTES, SNAPSHOT_CHUNK, SNAPSHOT_CHUNK_MAX_BYTES};
 use keyraft_core::mutant;
 use keyraft_core::mutant::Mutant;
 use keyraft_protocol::{Channel, RaftCall};
-use keyraft_state::raft::{LogId, TypeConfig, Vote, is_routine};
+use keyraft_state::raft::{LogId, TypeConfig, Vote};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
@@ -321,27 +320,6 @@ fn next_batch(
     Ok((encoded, last))
 }
 
-/// A request without entries only tells a follower of a commit. After routine entries, it waits briefly for the next
-/// request, which says the same and replaces it.
-fn merge_commit_notices<S>(requests: S) -> impl Stream<Item = S::Item>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-{
-    futures::stream::unfold((requests.fuse(), false), async |(mut requests, mut was_routine)| {
-        let mut request = requests.next().await?;
-        if was_routine
-            && request.entries.is_empty()
-            && let Ok(Some(next)) = tokio::time::timeout(COMMIT_NOTICE_DELAY, requests.next()).await
-        {
-            request = next;
-        }
-        if !request.entries.is_empty() {
-            was_routine = request.entries.iter().all(is_routine);
-        }
-        Some((request, (requests, was_routine)))
-    })
-}
-
 type AppendResults<'a> = BoxStream<'a, Rpc<AppendResult<TypeConfig>>>;
 
 impl RaftNetworkV2<TypeConfig> for Network {
@@ -542,46 +520,4 @@ fn lost_content(why: String) -> StreamingError<TypeConfig> {
 
 fn refused(why: &str) -> StreamingError<TypeConfig> {
     StreamingError::Unreachable(Unreachable::from_string(why))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use keyraft_state::Command;
-    use keyraft_state::raft::Entry;
-    use openraft::EntryPayload;
-    use openraft::testing::common::log_id;
-
-    #[tokio::test(start_paused = true)]
-    async fn commit_notice_after_routine_entries_is_replaced_or_sent_after_a_delay() {
-        let (sender, requests) = futures::channel::mpsc::unbounded();
-        let send = |committed, command: Option<Command>| {
-            let id = log_id::<TypeConfig>(1, 1, committed);
-            let entries = Vec::from_iter(
-                command.map(|command| Entry { log_id: id, payload: EntryPayload::Normal(command) }),
-            );
-            let request = AppendEntriesRequest {
-                vote: Vote::new(1, 1),
-                prev_log_id: None,
-                entries,
-                leader_commit: Some(id),
-            };
-            sender.unbounded_send(request).expect("is open");
-        };
-        let mut merged = Box::pin(merge_commit_notices(requests));
-        let mut next = async || {
-            let start = tokio::time::Instant::now();
-            let request = merged.next().await.expect("a request");
-            (request.leader_commit.expect("is set").index, start.elapsed())
-        };
-        let routine = || Some(Command::Finalize { finalizations: Vec::new() });
-        [(1, routine()), (2, None), (3, routine()), (4, None)]
-            .into_iter()
-            .for_each(|(at, command)| send(at, command));
-        assert_eq!([next().await, next().await], [(1, Duration::ZERO), (3, Duration::ZERO)]);
-        assert_eq!(next().await, (4, COMMIT_NOTICE_DELAY));
-        send(5, Some(Command::RemoveMember { member: MemberId(2) }));
-        send(6, None);
-        assert_eq!([next().await, next().await], [(5, Duration::ZERO), (6, Duration::ZERO)]);
-    }
 }

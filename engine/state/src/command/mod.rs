@@ -364,17 +364,21 @@ impl Command {
     /// True for the frequent commands that only create objects, write values or finalize changes. No task of a member waits
     /// for them, so members can save work.
     pub fn is_routine(&self) -> bool {
+        matches!(self, Self::ReserveIds { .. } | Self::Finalize { .. } | Self::RenewLease(..))
+            || self.changes_values()
+            || !self.new_objects().is_empty()
+    }
+
+    /// True for the commands that watches and the contenders for a lock wait for.
+    pub fn changes_values(&self) -> bool {
         matches!(
             self,
-            Self::ReserveIds { .. }
-                | Self::Finalize { .. }
-                | Self::RenewLease(..)
-                | Self::ExpireLeases(..)
+            Self::ExpireLeases(..)
                 | Self::ChangeObjects {
                     change: ObjectChange::Value(_) | ObjectChange::Transact(_) | ObjectChange::Lease(_),
                     ..
                 }
-        ) || !self.new_objects().is_empty()
+        )
     }
 
     /// The objects that this command creates.
