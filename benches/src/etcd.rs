@@ -4,6 +4,7 @@
 use crate::etcd_tls::{self, Connector};
 use crate::load::RecoveryTimes;
 use crate::members::{Process, TempDirectory, check_time_limit};
+use futures::StreamExt;
 use futures::future::BoxFuture;
 use keyraft_core::clock::Clock;
 use keyraft_node::demo::free_ports;
@@ -35,7 +36,7 @@ struct Header {
     revision: u64,
 }
 
-/// etcdserverpb.PutResponse with the required fields.
+/// etcdserverpb.PutResponse and TxnResponse with the required fields.
 #[derive(Clone, PartialEq, Message)]
 struct PutResponse {
     #[prost(message, optional, tag = "1")]
@@ -65,6 +66,82 @@ struct KeyValue {
     mod_revision: u64,
     #[prost(bytes = "vec", tag = "5")]
     value: Vec<u8>,
+}
+
+/// etcdserverpb.TxnRequest without conditions.
+#[derive(Clone, PartialEq, Message)]
+struct TxnRequest {
+    #[prost(message, repeated, tag = "2")]
+    success: Vec<RequestOp>,
+}
+
+/// etcdserverpb.RequestOp for a put.
+#[derive(Clone, PartialEq, Message)]
+struct RequestOp {
+    #[prost(message, optional, tag = "2")]
+    put: Option<PutRequest>,
+}
+
+/// etcdserverpb.LeaseGrantRequest with the required fields.
+#[derive(Clone, PartialEq, Message)]
+struct LeaseGrantRequest {
+    #[prost(uint64, tag = "1")]
+    ttl_seconds: u64,
+}
+
+/// etcdserverpb.LeaseGrantResponse with the required fields.
+#[derive(Clone, PartialEq, Message)]
+struct LeaseGrantResponse {
+    #[prost(int64, tag = "2")]
+    id: i64,
+}
+
+/// v3lockpb.LockRequest.
+#[derive(Clone, PartialEq, Message)]
+struct LockRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    name: Vec<u8>,
+    #[prost(int64, tag = "2")]
+    lease: i64,
+}
+
+/// v3lockpb.LockResponse.
+#[derive(Clone, PartialEq, Message)]
+struct LockResponse {
+    #[prost(message, optional, tag = "1")]
+    header: Option<Header>,
+    #[prost(bytes = "vec", tag = "2")]
+    key: Vec<u8>,
+}
+
+/// v3lockpb.UnlockRequest, and etcdserverpb.WatchCreateRequest for one key.
+#[derive(Clone, PartialEq, Message)]
+struct KeyRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+}
+
+/// etcdserverpb.WatchRequest that creates a watch.
+#[derive(Clone, PartialEq, Message)]
+struct WatchRequest {
+    #[prost(message, optional, tag = "1")]
+    create: Option<KeyRequest>,
+}
+
+/// etcdserverpb.WatchResponse with the required fields.
+#[derive(Clone, PartialEq, Message)]
+struct WatchResponse {
+    #[prost(int64, tag = "2")]
+    watch_id: i64,
+    #[prost(message, repeated, tag = "11")]
+    events: Vec<Event>,
+}
+
+/// mvccpb.Event with the required fields.
+#[derive(Clone, PartialEq, Message)]
+struct Event {
+    #[prost(message, optional, tag = "2")]
+    kv: Option<KeyValue>,
 }
 
 /// etcdserverpb.StatusResponse with the required fields.
@@ -120,6 +197,47 @@ impl Client {
         Ok(response.kvs.pop().map(|found| (found.mod_revision, found.value)))
     }
 
+    /// Stores several values in one transaction, and returns their revision.
+    pub async fn put_all(&self, puts: Vec<(Vec<u8>, Vec<u8>)>) -> Result<u64, CommandError> {
+        let step = |(key, value)| RequestOp { put: Some(PutRequest { key, value }) };
+        let request = TxnRequest { success: puts.into_iter().map(step).collect() };
+        let response: PutResponse = self.call("/etcdserverpb.KV/Txn", request).await?;
+        Ok(response.header.unwrap_or_default().revision)
+    }
+
+    pub async fn grant_lease(&self, life: Duration) -> Result<i64, CommandError> {
+        let request = LeaseGrantRequest { ttl_seconds: life.as_secs() };
+        let response: LeaseGrantResponse = self.call("/etcdserverpb.Lease/LeaseGrant", request).await?;
+        Ok(response.id)
+    }
+
+    /// Waits for a lock of etcd's lock service. Returns the revision at which it is held, and the key that releases it.
+    pub async fn lock(&self, name: Vec<u8>, lease: i64) -> Result<(u64, Vec<u8>), CommandError> {
+        let response: LockResponse = self.call("/v3lockpb.Lock/Lock", LockRequest { name, lease }).await?;
+        Ok((response.header.unwrap_or_default().revision, response.key))
+    }
+
+    pub async fn unlock(&self, key: Vec<u8>) -> Result<(), CommandError> {
+        self.call("/v3lockpb.Lock/Unlock", KeyRequest { key }).await
+    }
+
+    /// Creates this number of watches of one key, on one stream.
+    pub async fn watch(&self, key: Vec<u8>, count: usize) -> Result<WatchStream, CommandError> {
+        let requests = vec![WatchRequest { create: Some(KeyRequest { key }) }; count];
+        let requests = tonic::Request::new(futures::stream::iter(requests).chain(futures::stream::pending()));
+        let mut grpc = tonic::client::Grpc::new(self.0.clone());
+        grpc.ready().await.map_err(etcd_error)?;
+        let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+        let codec = ProstCodec::<WatchRequest, WatchResponse>::default();
+        let answers = grpc.streaming(requests, path, codec).await.map_err(etcd_error)?;
+        let mut stream = WatchStream(Box::new(answers.into_inner()));
+        // The first answer of each watch says that it exists.
+        for _ in 0..count {
+            stream.receive().await?;
+        }
+        Ok(stream)
+    }
+
     async fn is_leader(&self) -> Result<bool, CommandError> {
         let status = self.status().await?;
         Ok(status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader))
@@ -127,6 +245,18 @@ impl Client {
 
     async fn status(&self) -> Result<StatusResponse, CommandError> {
         self.call("/etcdserverpb.Maintenance/Status", ()).await
+    }
+}
+
+pub struct WatchStream(Box<tonic::Streaming<WatchResponse>>);
+
+impl WatchStream {
+    /// The id of the watch that the next answer is for, and the revisions and contents in it.
+    pub async fn receive(&mut self) -> Result<(i64, Vec<(u64, Vec<u8>)>), CommandError> {
+        let answer = self.0.message().await.map_err(etcd_error)?;
+        let answer = answer.ok_or_else(|| CommandError::unexpected("etcd has ended a watch"))?;
+        let puts = answer.events.into_iter().filter_map(|event| event.kv);
+        Ok((answer.watch_id, puts.map(|put| (put.mod_revision, put.value)).collect()))
     }
 }
 

@@ -33,7 +33,7 @@ mod slot; // the module, SoftHSM and p11-kit
 mod slow_tokens; // tokens that take milliseconds for each call
 mod table; // Markdown tables
 mod uses; // uses over TLS, and large data
-mod values; // puts and gets, and etcd's
+mod values; // values and locks, and etcd's
 
 use clap::{Parser, ValueEnum};
 use keyraft_node::exit::{CommandError, Exit};
@@ -94,7 +94,7 @@ enum Bench {
     Openbao,
     /// Instructions, allocations, system calls and syncs of one call, counted by valgrind
     Counts,
-    /// Puts and gets of values through the library, compared with etcd
+    /// Puts, gets, transactions, locks and watches through the library, compared with etcd
     Values,
     /// The size of the data directories while one value is overwritten, compared with its bound
     Overwrites,

@@ -1,6 +1,7 @@
-//! Puts and gets of values through the library compared with etcd's, in alternating rounds.
+//! Puts, gets, transactions, locks and watches of values through the library compared with etcd's, in alternating rounds.
 
 mod store; // keyraft or etcd, and the check of its answers
+mod watchers; // the delay from a put to its watchers
 
 use crate::Options;
 use crate::etcd::Etcd;
@@ -11,6 +12,7 @@ use crate::table::{self, print_progress};
 use keyraft_node::exit::CommandError;
 use std::time::Duration;
 use store::{CALLERS_MAX, Operation, Store, VALUE_BYTES};
+use watchers::WATCHERS;
 
 /// The pause after a round. Both systems defer writes for up to 100 ms, and these must not fall into the next round.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -24,19 +26,26 @@ struct Case {
     callers: usize,
     /// The calls of one round. A fixed time would give the faster store more names.
     calls: usize,
-    /// The least ratio to etcd, in words and as a number.
-    goal: Option<(&'static str, f64)>,
+    /// True if it has to be at least as fast as etcd.
+    has_goal: bool,
 }
 
-fn cases() -> [Case; 6] {
-    let case = |what, operation, callers, calls, goal| Case { what, operation, callers, calls, goal };
+/// The gets follow the writes, whose contents they check.
+fn cases() -> [Case; 12] {
+    let case = |what, operation, callers, calls, has_goal| Case { what, operation, callers, calls, has_goal };
     [
-        case("puts", Operation::Put, CALLERS_MAX, 3_000, Some(("at least 0.7", 0.7))),
-        case("puts", Operation::Put, 1, 600, None),
-        case("linearizable gets", Operation::Get, CALLERS_MAX, 8_000, Some(("at least 1.0", 1.0))),
-        case("linearizable gets", Operation::Get, 1, 2_000, None),
-        case("local gets", Operation::LocalGet, CALLERS_MAX, 8_000, None),
-        case("local gets", Operation::LocalGet, 1, 2_000, None),
+        case("puts", Operation::Put, CALLERS_MAX, 3_000, true),
+        case("puts", Operation::Put, 1, 600, true),
+        case("transactions of two puts", Operation::PutTwo, CALLERS_MAX, 2_000, true),
+        case("transactions of two puts", Operation::PutTwo, 1, 600, true),
+        case("linearizable gets", Operation::Get, CALLERS_MAX, 8_000, true),
+        case("linearizable gets", Operation::Get, 1, 2_000, false),
+        case("local gets", Operation::LocalGet, CALLERS_MAX, 8_000, false),
+        case("local gets", Operation::LocalGet, 1, 2_000, false),
+        case("lock hand-overs", Operation::Lock, CALLERS_MAX, 200, true),
+        case("lock hand-overs", Operation::Lock, 2, 200, true),
+        case("from a put to 100 watchers in one program", Operation::Watch(1), 1, 50, true),
+        case("from a put to 100 watchers in 100 programs", Operation::Watch(WATCHERS), 1, 50, true),
     ]
 }
 
@@ -104,7 +113,12 @@ impl Series {
 
 fn report(case: &Case, calls: usize, stores: &[Store], series: &[Series]) {
     let (reference, rounds) = (&series[REFERENCE], series[REFERENCE].rounds.len());
-    let rate = |series: &Series| table::rate(series.median(Round::rate));
+    // The rate of a round of watches is the inverse of its mean delay.
+    let show = |rate: f64| match case.operation {
+        Operation::Watch(_) => table::millis(Duration::from_secs_f64(rate.recip())),
+        _ => format!("{}/s", table::rate(rate)),
+    };
+    let rate = |series: &Series| show(series.median(Round::rate));
     let row = |(store, series): (&Store, &Series)| {
         let [p50, p99] = [0.5, 0.99].map(|share| {
             table::millis(Duration::from_secs_f64(series.median(|round| round.quantile(share).as_secs_f64())))
@@ -112,25 +126,27 @@ fn report(case: &Case, calls: usize, stores: &[Store], series: &[Series]) {
         let [leader, followers, callers] = series.used.map(|seconds| 1e6 * seconds / (rounds * calls) as f64);
         let total = leader + followers + callers;
         let used = format!("{total:.0} µs ({leader:.0} + {followers:.0} + {callers:.0})");
-        let each: Vec<String> = series.rounds.iter().map(|round| table::rate(round.rate())).collect();
+        let each: Vec<String> = series.rounds.iter().map(|round| show(round.rate())).collect();
         let ratio = format!("{:.2}", series.ratio_to(reference));
         vec![store.name.clone(), rate(series), p50, p99, used, each.join(", "), ratio]
     };
-    let what = format!("{} of {VALUE_BYTES} bytes, callers: {}", case.what, case.callers);
+    let what = format!("{}, callers: {}", case.what, case.callers);
     let used = "processor time of one (leader + followers + caller)";
     table::print(
-        &format!("Values: {what}, three members on loopback, {rounds} alternating rounds of {calls} calls"),
-        &["what", "median /s", "p50", "p99", used, "each round /s", "ratio"],
+        &format!(
+            "Values of {VALUE_BYTES} bytes: {what}, three members on loopback, {rounds} alternating rounds of {calls} calls"
+        ),
+        &["what", "median", "p50", "p99", used, "each round", "ratio"],
         &stores.iter().zip(series).map(row).collect::<Vec<_>>(),
     );
-    if let Some((goal, limit)) = case.goal {
+    if case.has_goal {
         let ratio = series[0].ratio_to(reference);
         Goal {
             what,
-            measured: format!("{}/s: {ratio:.2}", rate(&series[0])),
-            other_side: format!("etcd: {}/s", rate(reference)),
-            goal,
-            checks: vec![(ratio, Limit::AtLeast(limit))],
+            measured: format!("{}: {ratio:.2}", rate(&series[0])),
+            other_side: format!("etcd: {}", rate(reference)),
+            goal: "at least 1.0",
+            checks: vec![(ratio, Limit::AtLeast(1.0))],
         }
         .record();
     }

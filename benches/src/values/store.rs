@@ -1,12 +1,14 @@
 //! keyraft or etcd as a store of values, and the check of each of its answers.
 
+use super::watchers::{self, Source, WATCHED, WATCHERS};
 use crate::Options;
 use crate::etcd::{self, Etcd};
 use crate::load::{self, Round};
-use crate::members::{Group, PIN};
+use crate::members::{Group, PIN, STEP_LIMIT};
 use keyraft::{ConnectOptions, Values};
 use keyraft_node::exit::CommandError;
 use std::cell::RefCell;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Length of a value.
@@ -15,6 +17,11 @@ pub const VALUE_BYTES: usize = 1024;
 pub const CALLERS_MAX: usize = 8;
 /// The step from one existing name to the next. It is a prime above any number of names, so every name gets its turn.
 const STRIDE: u64 = 2_654_435_761;
+
+/// The lock that the callers contend for.
+const LOCK: &str = "lock";
+/// The lifetime of a lock, and of the leases of etcd's callers. Nothing is renewed within a run.
+const LOCK_LIFE: Duration = Duration::from_secs(24 * 3600);
 
 /// What the callers of a round do.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,13 +34,19 @@ pub enum Operation {
     Get,
     /// Gets from the state of the member that is asked.
     LocalGet,
+    /// Transactions that put a new and an existing name.
+    PutTwo,
+    /// Each waits for one lock, and releases it at once.
+    Lock,
+    /// One puts a value that many watch, which are spread over this number of programs.
+    Watch(usize),
 }
 
 enum Members {
     /// The callers share one handle, which selects the members and has a pool of connections.
-    Keyraft { group: Group, values: Values },
-    /// Each caller has a connection of its own to the leader.
-    Etcd { etcd: Etcd, leader: usize, clients: Vec<etcd::Client> },
+    Keyraft { group: Group, values: Values, client_file: PathBuf, watching: RefCell<Vec<Values>> },
+    /// Each caller has a connection of its own to the leader, and a lease for its locks.
+    Etcd { etcd: Etcd, leader: usize, clients: Vec<etcd::Client>, leases: Vec<i64> },
 }
 
 /// Three members, their clients, and what they should contain.
@@ -48,20 +61,22 @@ impl Store {
     /// keyraft for an application that has a certificate and the PIN.
     pub async fn keyraft(options: &Options) -> Result<Self, CommandError> {
         let group = Group::form(options, "embedded", 3).await?;
-        let connect = ConnectOptions::from_file(group.add_application().await?).map_err(keyraft_error)?;
-        let values = keyraft::Group::connect_with(connect.pin(PIN)).map_err(keyraft_error)?.values();
-        let members = Members::Keyraft { group, values };
+        let client_file = group.add_application().await?;
+        let values = connect(&client_file)?;
+        let members = Members::Keyraft { group, values, client_file, watching: RefCell::default() };
         Ok(Self { name: "keyraft".into(), members, model: RefCell::default() })
     }
 
     /// etcd, with or without TLS.
     pub async fn etcd(etcd: Etcd) -> Result<Self, CommandError> {
-        let (leader, mut clients) = (etcd.leader().await?, Vec::new());
+        let (leader, mut clients, mut leases) = (etcd.leader().await?, Vec::new(), Vec::new());
         for _ in 0..CALLERS_MAX {
-            clients.push(etcd.connect(leader).await?);
+            let client = etcd.connect(leader).await?;
+            leases.push(client.grant_lease(LOCK_LIFE).await?);
+            clients.push(client);
         }
         let name = format!("etcd {}{}", etcd.version, if etcd.has_tls() { "" } else { " without TLS" });
-        Ok(Self { name, members: Members::Etcd { etcd, leader, clients }, model: RefCell::default() })
+        Ok(Self { name, members: Members::Etcd { etcd, leader, clients, leases }, model: RefCell::default() })
     }
 
     /// The index of the leader. An error if the callers of etcd are not connected to it any more.
@@ -91,23 +106,101 @@ impl Store {
         calls: usize,
     ) -> Result<Round, CommandError> {
         self.model.borrow_mut().begin_round();
-        let call = |caller| async move || self.call(operation, caller).await;
-        load::for_count(calls, (0..callers).map(call).collect()).await
+        let round = async {
+            let call = |caller| async move || self.call(operation, caller).await;
+            let Operation::Watch(programs) = operation else {
+                return load::for_count(calls, (0..callers).map(call).collect()).await;
+            };
+            let put = async |data| self.put(0, WATCHED, data).await;
+            watchers::round(self.watch(programs).await?, calls, put).await
+        };
+        // A lock that is never granted, or a change that never arrives, must end the run.
+        let ended = tokio::time::timeout(STEP_LIMIT, round).await;
+        ended.map_err(|_| self.failure("a round does not end"))?
     }
 
     async fn call(&self, operation: Operation, caller: usize) -> Result<(), CommandError> {
-        let call = self.model.borrow_mut().next_call(operation);
-        let name = format!("bench/{:08}", call.name);
+        let next = || self.model.borrow_mut().next_call(operation);
         let checked = match operation {
-            Operation::Create | Operation::Put => {
-                let revision = self.put(caller, &name, content(call.number)).await?;
+            Operation::Create | Operation::Put | Operation::Watch(_) => {
+                let call = next();
+                let revision = self.put(caller, &call.name(), content(call.number)).await?;
                 self.model.borrow_mut().record_put(&call, revision)
             }
-            Operation::Get | Operation::LocalGet => {
-                call.check_get(self.get(caller, &name, operation == Operation::LocalGet).await?)
+            Operation::PutTwo => {
+                let calls = [next(), next()];
+                let revision = self.put_all(caller, &calls).await?;
+                calls.iter().try_for_each(|call| self.model.borrow_mut().record_put(call, revision))
             }
+            Operation::Get | Operation::LocalGet => {
+                let call = next();
+                let found = self.get(caller, &call.name(), operation == Operation::LocalGet).await?;
+                call.check_get(found).map_err(|why| format!("'{}': {why}", call.name()))
+            }
+            Operation::Lock => self.lock_and_release(caller).await?,
         };
-        checked.map_err(|why| self.failure(&format!("wrong answer for '{name}': {why}")))
+        checked.map_err(|why| self.failure(&format!("wrong answer: {why}")))
+    }
+
+    async fn put_all(&self, caller: usize, calls: &[Call]) -> Result<u64, CommandError> {
+        let puts = calls.iter().map(|call| (call.name(), content(call.number)));
+        match &self.members {
+            Members::Keyraft { values, .. } => {
+                let transaction = puts.fold(values.txn(), |all, (name, data)| all.put(name, data));
+                transaction.commit().await.map(u64::from).map_err(keyraft_error)
+            }
+            Members::Etcd { clients, .. } => {
+                clients[caller].put_all(puts.map(|(name, data)| (name.into(), data)).collect()).await
+            }
+        }
+    }
+
+    /// The inner result says whether the lock was granted rightly.
+    async fn lock_and_release(&self, caller: usize) -> Result<Result<(), String>, CommandError> {
+        let hold = async |token: u64| {
+            let checked = self.model.borrow_mut().begin_hold(token);
+            // A second holder gets the chance to show itself.
+            tokio::task::yield_now().await;
+            self.model.borrow_mut().is_locked = false;
+            checked
+        };
+        match &self.members {
+            Members::Keyraft { values, .. } => {
+                let lock = values.lock(LOCK, LOCK_LIFE).await.map_err(keyraft_error)?;
+                let checked = hold(lock.token().into()).await;
+                lock.release().await.map(|_| checked).map_err(keyraft_error)
+            }
+            Members::Etcd { clients, leases, .. } => {
+                let (token, key) = clients[caller].lock(LOCK.into(), leases[caller]).await?;
+                let checked = hold(token).await;
+                clients[caller].unlock(key).await.map(|()| checked)
+            }
+        }
+    }
+
+    /// Begins the watches of a round. A program is a client with connections of its own.
+    async fn watch(&self, programs: usize) -> Result<Vec<Source>, CommandError> {
+        let (mut sources, each) = (Vec::new(), WATCHERS / programs);
+        for program in 0..programs {
+            match &self.members {
+                Members::Keyraft { client_file, watching, .. } => {
+                    // They stay, because a login takes long.
+                    if watching.borrow().len() == program {
+                        watching.borrow_mut().push(connect(client_file)?);
+                    }
+                    let values = watching.borrow()[program].clone();
+                    for _ in 0..each {
+                        let watch = values.watch_from_now(WATCHED).await.map_err(keyraft_error)?;
+                        sources.push(Source::Keyraft(Box::new(watch)));
+                    }
+                }
+                Members::Etcd { etcd, leader, .. } => {
+                    let stream = etcd.connect(*leader).await?.watch(WATCHED.into(), each).await?;
+                    sources.push(Source::Etcd(stream, each));
+                }
+            }
+        }
+        Ok(sources)
     }
 
     async fn put(&self, caller: usize, name: &str, data: Vec<u8>) -> Result<u64, CommandError> {
@@ -135,7 +228,12 @@ impl Store {
     }
 }
 
-fn keyraft_error(error: keyraft::Error) -> CommandError {
+fn connect(client_file: &Path) -> Result<Values, CommandError> {
+    let options = ConnectOptions::from_file(client_file).map_err(keyraft_error)?;
+    Ok(keyraft::Group::connect_with(options.pin(PIN)).map_err(keyraft_error)?.values())
+}
+
+pub fn keyraft_error(error: keyraft::Error) -> CommandError {
     CommandError::unexpected(format!("keyraft: {error}"))
 }
 
@@ -143,7 +241,7 @@ fn keyraft_error(error: keyraft::Error) -> CommandError {
 type Found = Option<(u64, Vec<u8>)>;
 
 /// The content that the call with this number stores.
-fn content(number: u64) -> Vec<u8> {
+pub fn content(number: u64) -> Vec<u8> {
     number.to_be_bytes().repeat(VALUE_BYTES / size_of::<u64>())
 }
 
@@ -161,6 +259,9 @@ struct Model {
     calls: u64,
     /// The number of names at the beginning of the round. Later ones may not exist yet.
     settled: usize,
+    /// The fencing token of the lock's last holder.
+    token: u64,
+    is_locked: bool,
 }
 
 struct Call {
@@ -178,14 +279,22 @@ impl Model {
     fn next_call(&mut self, operation: Operation) -> Call {
         self.calls += 1;
         let number = self.calls;
-        let name =
-            if operation == Operation::Create || (operation == Operation::Put && number.is_multiple_of(2)) {
-                self.names.push(Written::default());
-                self.names.len() - 1
-            } else {
-                (number * STRIDE % self.settled as u64) as usize
-            };
+        let is_put = matches!(operation, Operation::Put | Operation::PutTwo);
+        let name = if operation == Operation::Create || (is_put && number.is_multiple_of(2)) {
+            self.names.push(Written::default());
+            self.names.len() - 1
+        } else {
+            (number * STRIDE % self.settled as u64) as usize
+        };
         Call { number, name, before: self.names[name] }
+    }
+
+    fn begin_hold(&mut self, token: u64) -> Result<(), String> {
+        match (std::mem::replace(&mut self.is_locked, true), std::mem::replace(&mut self.token, token)) {
+            (true, _) => Err("two callers hold the lock".into()),
+            (_, last) if token <= last => Err(format!("a lock has the token {token}, after one with {last}")),
+            _ => Ok(()),
+        }
     }
 
     fn record_put(&mut self, call: &Call, revision: u64) -> Result<(), String> {
@@ -201,6 +310,10 @@ impl Model {
 }
 
 impl Call {
+    fn name(&self) -> String {
+        format!("bench/{:08}", self.name)
+    }
+
     /// No put runs beside a get, so only one answer is right.
     fn check_get(&self, found: Found) -> Result<(), String> {
         let Written { revision: expected, call } = self.before;
@@ -238,6 +351,16 @@ mod tests {
         let mut read: Vec<_> = (0..20).map(|_| model.next_call(Operation::Get).name).collect();
         read.sort_unstable();
         assert_eq!(read, Vec::from_iter(0..20));
+    }
+
+    #[test]
+    fn lock_needs_a_release_and_a_greater_token() {
+        for (is_released, token, is_right) in [(true, 6, true), (false, 6, false), (true, 5, false)] {
+            let mut model = Model::default();
+            assert_eq!(model.begin_hold(5), Ok(()));
+            model.is_locked = !is_released;
+            assert_eq!(model.begin_hold(token).is_ok(), is_right);
+        }
     }
 
     #[test]
