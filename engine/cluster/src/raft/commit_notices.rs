@@ -36,6 +36,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::clock::UnixMillis;
     use keyraft_core::domain::MemberId;
     use keyraft_state::raft::{Entry, Vote};
     use openraft::EntryPayload;
@@ -83,7 +84,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn followers_learn_at_once_of_a_change_of_values_that_comes_alone() {
-        let change = || Some(Command::ExpireLeases(Vec::new()));
+        let change = || Some(Command::ExpireLeases(UnixMillis(0), Vec::new()));
         let requests =
             [(9, change()), (0, None), (0, change()), (0, None), (0, change()), (9, change()), (0, None)];
         assert_eq!(sent(requests).await, [(0, 0), (1, 0), (2, 0), (4, 0), (5, 0), (6, 0)]);
