@@ -58,7 +58,7 @@ exits! {
     Degraded = 11, "the group is degraded, but its keys can be used";
     /// `status` found that no key can be used.
     Down = 12, "the group is down: its keys cannot be used";
-    /// A conditional put or delete has changed nothing.
+    /// A conditional change of values has changed nothing.
     ConditionFailed = 13, "the value was not changed, because the condition does not hold";
     /// A watch cannot continue.
     RevisionUnavailable = 14, "the revision is too old, or not from this group's present history";
@@ -68,6 +68,10 @@ exits! {
     NeedsApproval = 16, "the command waits for approval: run it again afterwards";
     /// A deletion, revocation, removal or new PIN may be missing at a member.
     NotFinal = 17, "not final: a member that is away may still serve without a revocation";
+    /// `value lock` has given up waiting.
+    LockBusy = 18, "the lock was not free in time, and the command was not started";
+    /// `value lock` has ended its command, or a change has required a lock that its caller does not hold.
+    LockLost = 19, "the lock was lost";
     /// The member's process has to be restarted.
     Again = 75, "restart needed: the member's token library hangs, or its disk is full";
     /// Ended by a signal.
@@ -246,7 +250,7 @@ mod tests {
     #[test]
     fn exit_codes_match_the_documentation() {
         let codes: Vec<u8> = Exit::ALL.iter().map(|e| e.code()).collect();
-        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 75, 130]);
+        assert_eq!(codes, [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 75, 130]);
         assert!(Exit::table().lines().all(|line| line.len() <= 80));
         for exit in Exit::ALL {
             assert!(Exit::table().contains(exit.meaning()), "{exit:?}");

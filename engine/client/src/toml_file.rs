@@ -2,6 +2,7 @@
 //! No error quotes a line or a value, into which someone may have pasted a PIN or a private key.
 
 use keyraft_core::bounded_read;
+use keyraft_core::text::{decode_exactly, line_at, without_value};
 use serde::de::DeserializeOwned;
 use std::io::{self, Read};
 use toml::de::{DeTable, DeValue};
@@ -28,15 +29,9 @@ pub struct TomlError {
 /// It cannot be read. With [`io::ErrorKind::FileTooLarge`], it is beyond the limits that follow from `max_bytes`. With
 /// [`io::ErrorKind::InvalidData`], it has another encoding.
 pub fn read(from: impl Read, max_bytes: usize) -> io::Result<String> {
-    let bytes = bounded_read::all(from, max_bytes)?;
-    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
-    if is_malformed {
-        let line = line_at(&text, text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default());
-        let why = format!("line {line} is not valid {}: save the file as UTF-8", encoding.name());
-        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-    }
+    let text = decode_exactly(&bounded_read::all(from, max_bytes)?)?;
     check_tokens(&text, max_bytes)?;
-    Ok(text.into_owned())
+    Ok(text.to_string())
 }
 
 /// The parser's memory depends on the number of tokens and tables, and can be 500 times the length of the text.
@@ -89,16 +84,6 @@ pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> {
     })
 }
 
-/// serde repeats a value that it refuses, which may be a PIN or a key in place of the name of its file.
-fn without_value(why: &str) -> String {
-    let quotes_value =
-        ["invalid type", "invalid value", "unknown variant"].iter().any(|start| why.starts_with(start));
-    match why.rsplit_once(", expected ") {
-        Some((_, expected)) if quotes_value => format!("invalid value, expected {expected}"),
-        _ => why.into(),
-    }
-}
-
 /// The lines of the values in a text.
 pub struct Lines<'a> {
     root: DeValue<'a>,
@@ -122,10 +107,6 @@ impl<'a> Lines<'a> {
         }
         1 + self.line_ends.partition_point(|end| *end < offset)
     }
-}
-
-fn line_at(text: &str, offset: usize) -> usize {
-    1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 use data_encoding::{BASE64_NOPAD, Encoding, Translate};
 use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 use pem_rfc7468::{Decoder, LineEnding};
+use std::io;
 use std::sync::LazyLock;
 use zeroize::Zeroizing;
 
@@ -42,6 +43,36 @@ pub fn decode_utf16_secret(file: &[u8]) -> Option<Zeroizing<String>> {
     let encoding = is_in(u16::from_le_bytes).then_some(UTF_16LE);
     let encoding = encoding.or_else(|| is_in(u16::from_be_bytes).then_some(UTF_16BE))?;
     Some(encoding.decode_with_bom_removal(units.as_flattened()).0.into_owned().into())
+}
+
+/// The text of a file in which no character may be replaced.
+///
+/// # Errors
+/// It has another encoding.
+pub fn decode_exactly(file: &[u8]) -> io::Result<Zeroizing<String>> {
+    let (text, encoding, is_malformed) = UTF_8.decode(file);
+    let text = Zeroizing::new(text.into_owned());
+    if is_malformed {
+        let line = line_at(&text, text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default());
+        let why = format!("line {line} is not valid {}: save the file as UTF-8", encoding.name());
+        return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+    }
+    Ok(text)
+}
+
+/// The number of the line with this byte.
+pub fn line_at(text: &str, offset: usize) -> usize {
+    1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
+}
+
+/// An error of serde without the value that it refuses, which may be a secret.
+pub fn without_value(why: &str) -> String {
+    let quotes_value =
+        ["invalid type", "invalid value", "unknown variant"].iter().any(|start| why.starts_with(start));
+    match why.rsplit_once(", expected ") {
+        Some((_, expected)) if quotes_value => format!("invalid value, expected {expected}"),
+        _ => why.into(),
+    }
 }
 
 /// A file has text that [`decode`] cannot read.

@@ -40,8 +40,19 @@ use std::path::Path;
 const LOCAL_CONFIG: &str = "keyraft.toml";
 
 /// The last words of commands that only read.
-const QUERIES: [&str; 10] =
-    ["list", "show", "get", "watch", "status", "coverage", "explain", "verify", "authority", "find"];
+const QUERIES: [&str; 11] = [
+    "list",
+    "show",
+    "get",
+    "history",
+    "watch",
+    "status",
+    "coverage",
+    "explain",
+    "verify",
+    "authority",
+    "find",
+];
 
 /// Keeps the keys of a group of PKCS#11 tokens identical.
 #[derive(Debug, Parser)]

@@ -1,5 +1,6 @@
 //! The process: its environment, core files, signals, and notifications for systemd.
 
+pub(crate) mod job; // runs a user's command, and ends all of its processes
 pub(crate) mod passwd; // the users and groups of this machine (pure)
 pub(crate) mod signals; // deletes temporary directories before a signal ends a command
 
@@ -210,11 +211,16 @@ pub fn kill_member(mut supervisor: Child) {
     }
 }
 
-/// The running child processes of a process with a single thread.
+/// The running child processes of a process.
 pub fn children(process: u32) -> Vec<u32> {
-    let list = bounded_read::text(format!("/proc/{process}/task/{process}/children"), SYSTEM_FILE_MAX_BYTES)
-        .unwrap_or_default();
-    list.split_whitespace().filter_map(|id| id.parse().ok()).filter(|id| is_alive(*id)).collect()
+    let mut children = Vec::new();
+    for thread in fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten() {
+        let list =
+            bounded_read::text(thread.path().join("children"), SYSTEM_FILE_MAX_BYTES).unwrap_or_default();
+        children.extend(list.split_whitespace().filter_map(|id| id.parse::<u32>().ok()));
+    }
+    children.retain(|id| is_alive(*id));
+    children
 }
 
 /// False once a process has released all resources, even if its parent has not waited for it yet.

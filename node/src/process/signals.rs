@@ -1,7 +1,10 @@
 //! Deletes the temporary paths of a command before a signal ends it. Most temporary files have no name and need nothing of
 //! this, but the database of an embedded token needs a directory.
 
-#![allow(unsafe_code, reason = "only the C library reads and resets the action of a signal")]
+#![allow(
+    unsafe_code,
+    reason = "Rust has no safe way to read or reset the action of a signal, or to prepare a child"
+)]
 
 use crate::exit::Exit;
 use futures::future::select_all;
@@ -9,6 +12,7 @@ use keyraft_core::temporary;
 use libc::{SIGALRM, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGXCPU, SIGXFSZ, c_int};
 use parking_lot::Mutex;
 use std::io;
+use std::os::unix::process::CommandExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The signals with which people, supervisors and limits end a process, apart from SIGKILL.
@@ -34,6 +38,13 @@ pub(crate) async fn hangup() -> &'static str {
         _ => std::future::pending().await,
     };
     "SIGHUP"
+}
+
+/// Asks the kernel to kill the command's process when this thread ends.
+pub(super) fn kill_with_parent(command: &mut std::process::Command) {
+    let ask = || rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
+    // SAFETY: between fork and exec, this makes one system call, and neither allocates nor locks.
+    unsafe { command.pre_exec(move || ask().map_err(io::Error::from)) };
 }
 
 /// Takes effect with the first temporary path, so a command without any has no handler and no further thread.
@@ -73,7 +84,7 @@ fn start_handler() -> io::Result<()> {
 }
 
 /// False if it has a handler, or is ignored as under `nohup`.
-fn ends_process(number: &c_int) -> bool {
+pub(super) fn ends_process(number: &c_int) -> bool {
     // SAFETY: zeros are a valid value of this structure, and without a new action the call only fills it.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
@@ -83,7 +94,7 @@ fn ends_process(number: &c_int) -> bool {
 }
 
 /// A shell ends its script only if the command has ended by the signal itself.
-fn end_by(number: c_int) -> ! {
+pub(super) fn end_by(number: c_int) -> ! {
     temporary::remove_all();
     // SAFETY: the default action runs no code of this process, and `_exit` runs none while other threads go on.
     unsafe {

@@ -128,7 +128,7 @@ impl Action for KeyRestore {
 #[derive(Debug, Args)]
 pub struct KeyPurge {
     /// Former object ids, or labels that are unique, as 'keyraft key list --deleted' shows them. The name of a value
-    /// selects all of its kept contents
+    /// selects all deleted values with that name
     #[arg(required_unless_present = "all", value_name = "KEY")]
     pub keys: Vec<String>,
     /// All deleted keys of the partition
@@ -157,14 +157,25 @@ impl Action for KeyPurge {
         if ids.is_empty() {
             return Ok(CommandOutput::new(format!("the partition '{partition}' has no deleted keys"), json));
         }
-        if should_ask(self.yes, global.json) {
-            confirm(&format!(
-                "This purges from the partition '{partition}':{list}\nOnly a backup can undo that."
-            ))?;
-        }
-        objects.change_each(partition, PartitionChange::Purge, &ids).await?;
+        purge(objects, partition, &ids, &list, should_ask(self.yes, global.json)).await?;
         Ok(CommandOutput::new(format!("purged:{list}"), json))
     }
+}
+
+/// Erases what a partition keeps of these objects. `list` describes that in the question.
+pub(crate) async fn purge(
+    objects: &Objects<'_>,
+    partition: &Name,
+    ids: &[ObjectId],
+    list: &str,
+    asks: bool,
+) -> Result<()> {
+    if asks {
+        confirm(&format!(
+            "This purges from the partition '{partition}':{list}\nOnly a backup can undo that."
+        ))?;
+    }
+    Ok(objects.change_each(partition, PartitionChange::Purge, ids).await?)
 }
 
 impl KeyPurge {

@@ -5,7 +5,7 @@ mod cipher; // `key encrypt`, `decrypt`, `encapsulate` and `decapsulate`
 pub(super) mod copy; // `key copy` and `key move`
 pub(crate) mod creation; // `key create`, and what `key import` shares with it
 mod csr; // `key csr`
-mod deletion; // `key delete`, `key restore` and `key purge`
+pub(super) mod deletion; // `key delete`, `key restore` and `key purge`
 pub(crate) mod existence; // whether a partition already has an object
 mod import; // `key import`
 mod lock; // `key lock`

@@ -1,0 +1,102 @@
+//! `value history` and `value purge`.
+
+use keyraft_core::escape::shell_word;
+use keyraft_policy::names::value_name;
+use keyraft_protocol::{Consistency, ValueVersion};
+
+use super::read::ReadChoice;
+use super::{counted, not_found};
+use crate::cli::global::default_partition;
+use crate::command::key::deletion::purge;
+use crate::command::prelude::*;
+
+/// List the present and the earlier contents of a value, without showing them. A value keeps its last ten contents for as
+/// long as its partition keeps deleted keys
+#[derive(Debug, Args)]
+pub struct ValueHistory {
+    /// Name of the value
+    name: String,
+    #[command(flatten)]
+    read: ReadChoice,
+}
+
+impl Action for ValueHistory {
+    const TASK: Task = Task::Everyday(5);
+    const EXAMPLES: &[&str] = &["value history db/password"];
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        let name = self.name.clone();
+        let versions = client.objects()?.value_versions(&name, None, self.read.consistency()).await?;
+        if versions.is_empty() {
+            let help = "if it was deleted, 'keyraft key restore' may bring it back with its earlier contents";
+            return Err(CommandError { help: help.into(), ..not_found(&name) });
+        }
+        let versions = Vec::from_iter(versions.iter().map(Row::new));
+        let cells = versions.iter().map(|row| {
+            let state = if row.present { "present" } else { "replaced" };
+            vec![row.version.to_string(), row.revision.to_string(), row.bytes.to_string(), state.into()]
+        });
+        let mut text = table(&["VERSION", "REVISION", "BYTES", "STATE"], cells);
+        if let Some(earlier) = versions.iter().find(|row| !row.present) {
+            text += &format!(
+                "\nto get version {} back: {}",
+                earlier.version,
+                self.undo_command(earlier.version, global)
+            );
+        }
+        Ok(CommandOutput::new(text, History { name, versions }))
+    }
+}
+
+impl ValueHistory {
+    fn undo_command(&self, version: u32, global: &Global) -> String {
+        let partition = Some(global.partition()).filter(|partition| *partition != default_partition());
+        let partition = String::from_iter(partition.map(|partition| format!(" --partition {partition}")));
+        let value = printable(&shell_word(&self.name)) + &partition;
+        format!("keyraft value get {value} --version {version} | keyraft value put {value}")
+    }
+}
+
+/// Erase the earlier contents of a value, and the deleted values with its name. Its present content stays
+#[derive(Debug, Args)]
+pub struct ValuePurge {
+    /// Name of the value
+    name: String,
+}
+
+impl Action for ValuePurge {
+    const TASK: Task = Task::Dangerous(2);
+    const EXAMPLES: &[&str] = &["value purge db/password"];
+
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        let (objects, name) = (&client.objects()?, self.name.clone());
+        let versions = objects.value_versions(&name, None, Consistency::Linearizable).await?;
+        let mut deleted = objects.deleted().await?;
+        deleted.retain(|kept| value_name(&kept.record) == Some(name.as_str()));
+        let present = versions.first().map(|present| present.object);
+        let ids = Vec::from_iter(deleted.iter().map(|kept| kept.object).chain(present));
+        if ids.is_empty() {
+            return Err(not_found(&name));
+        }
+        let (earlier_contents, deleted_values) = (versions.len().saturating_sub(1), deleted.len());
+        let what = format!(
+            "{} and {} with the name '{}'",
+            counted(earlier_contents, "earlier content"),
+            counted(deleted_values, "deleted value"),
+            printable(&name)
+        );
+        purge(objects, &global.partition(), &ids, &format!("\n  {what}"), global.should_ask()).await?;
+        Ok(CommandOutput::new(format!("purged {what}"), Purged { name, earlier_contents, deleted_values }))
+    }
+}
+
+fields! {
+    struct Row(row: &ValueVersion) {
+        version: u32 = row.version,
+        revision: u64 = row.revision.0,
+        bytes: u32 = row.bytes,
+        present: bool = row.replaced.is_none(),
+    }
+    struct History { name: String, versions: Vec<Row> }
+    struct Purged { name: String, earlier_contents: usize, deleted_values: usize }
+}
