@@ -32,6 +32,11 @@
 //! ends before the key is proposed or the request is forwarded. With `audit_full = stop`, the request waits for it
 //! before it does anything else.
 //!
+//! **The second record of a change of values shares the next sync,** unless the change needed approval, or `audit_full` is
+//! `stop`. Waiting for it would take a fifth of a put's time. The first record has the request id, by which the member
+//! learns the outcome again after a crash. The first record cannot be synced during the Raft round, because the other
+//! members can commit the entry without this one's disk.
+//!
 //! **One chain, with a second link for each partition.** A chain for each partition would need a sync and a head for
 //! each, and collectors could no longer continue after one number. So each record also has the hash of its partition's
 //! previous record, and each file begins with the last hashes of all partitions. The lines of a quiet partition can
@@ -110,6 +115,8 @@ pub(crate) struct AuditLog {
     queued: Notify,
     /// Notified when a request waits for its record.
     awaited: Notify,
+    /// Notified when a change is answered before its second record is on disk.
+    answered: Notify,
     status: RwLock<WriteStatus>,
     /// The head of this log that each other member has stored since this one started.
     published: Mutex<BTreeMap<MemberId, AuditHead>>,
@@ -152,6 +159,7 @@ impl AuditLog {
             queue: Mutex::default(),
             queued: Notify::default(),
             awaited: Notify::default(),
+            answered: Notify::default(),
             status: RwLock::default(),
             published: Mutex::default(),
             held: Arc::new(HeadFile::new(data).into()),

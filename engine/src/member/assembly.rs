@@ -190,6 +190,7 @@ pub(super) fn assemble(
         feature!(KeyCopies, cx, token, quorum, keyring, serving, rotation, admission, objects, ceremonies);
 
     audit.audit_start();
+    tasks.spawn(audit.clone().complete_open_records());
     let me = cx.me;
     let reconciler = Reconciler {
         replica,

@@ -1,15 +1,15 @@
 //! The state that is applied, and what the reconciler has yet to look at.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId};
+use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId, RequestId};
 use keyraft_core::limits::DIRTY_MAX;
 use keyraft_state::raft::LogId;
 use keyraft_state::store::{Checkpoint, Store};
-use keyraft_state::{DataChange, NewObject, State};
+use keyraft_state::{DataChange, NewObject, RequestState, State};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
@@ -27,6 +27,8 @@ pub struct AppliedState {
     changes: Mutex<PendingChanges>,
     changes_added: Notify,
     data_journal: DataJournal,
+    /// See [`Self::seek_outcomes`].
+    sought: Mutex<BTreeMap<RequestId, Option<RequestState>>>,
     store: Arc<dyn Store>,
 }
 
@@ -155,6 +157,7 @@ impl AppliedState {
             applied,
             last_non_routine: watch::Sender::new(index),
             changes: Mutex::new(changes),
+            sought: Mutex::default(),
             changes_added: Notify::new(),
             store,
         }
@@ -241,6 +244,25 @@ impl AppliedState {
         if self.changes.lock().make_deferred_due() {
             self.changes_added.notify_one();
         }
+    }
+
+    /// Keeps the outcomes of these changes of objects from now on. The state drops one when its client goes on.
+    pub fn seek_outcomes(&self, requests: impl Iterator<Item = RequestId>) {
+        let mut sought = self.sought.lock();
+        sought.extend(requests.map(|id| (id, self.read(|state| state.request(id)))));
+    }
+
+    pub(super) fn note_outcome(&self, id: RequestId, state: &State) {
+        if let Some(outcome @ None) = self.sought.lock().get_mut(&id) {
+            *outcome = state.request(id);
+        }
+    }
+
+    /// Ends that. An outcome is None if its request was not applied, or a snapshot has skipped it.
+    pub fn take_sought_outcomes(&self) -> BTreeMap<RequestId, Option<RequestState>> {
+        let sought = std::mem::take(&mut *self.sought.lock());
+        let in_state = |id| self.read(|state| state.request(id));
+        sought.into_iter().map(|(id, outcome)| (id, outcome.or_else(|| in_state(id)))).collect()
     }
 
     /// The changes of data objects. It has those of an entry before [`Self::applied`] reaches that entry.

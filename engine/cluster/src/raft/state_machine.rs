@@ -1,6 +1,6 @@
 //! openraft's state machine: applies committed entries to the state, and creates snapshots of it.
 
-use super::applied_state::{ChangeSet, DataEntry};
+use super::applied_state::{AppliedState, ChangeSet, DataEntry};
 use super::snapshot_store::{SnapshotStore, blocking};
 use crate::blocking;
 use futures::{Stream, StreamExt};
@@ -10,7 +10,7 @@ use keyraft_core::events::Event;
 use keyraft_core::limits::SNAPSHOT_EVERY_ENTRIES;
 use keyraft_state::raft::{LogId, Membership, TypeConfig, is_routine};
 use keyraft_state::store::{Checkpoint, is_disk_full};
-use keyraft_state::{CommandResult, EntryDigest};
+use keyraft_state::{Command, CommandResult, EntryDigest};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
@@ -100,7 +100,11 @@ impl Batch {
         self.entries >= APPLY_ENTRIES_MAX || self.bytes >= APPLY_CONTENTS_MAX_BYTES
     }
 
-    fn apply(&mut self, (entry, responder): EntryResponder<TypeConfig>) -> Result<(), CodecError> {
+    fn apply(
+        &mut self,
+        (entry, responder): EntryResponder<TypeConfig>,
+        state: &AppliedState,
+    ) -> Result<(), CodecError> {
         let digest = EntryDigest::of(&entry)?;
         let index = LogIndex(entry.log_id.index);
         self.live.last = Some(entry.log_id);
@@ -113,7 +117,13 @@ impl Batch {
                 CommandResult::Applied
             }
             EntryPayload::Normal(command) => {
+                let request = if let Command::ChangeObjects { request, .. } = &command {
+                    Some(request.id)
+                } else {
+                    None
+                };
                 let effects = self.live.state.apply(index, command);
+                request.inspect(|id| state.note_outcome(*id, &self.live.state));
                 self.bytes += effects.contents.iter().map(|(_, e)| e.sealed.len()).sum::<usize>();
                 self.contents.extend(effects.contents);
                 self.dirty.objects.extend(effects.objects);
@@ -148,7 +158,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut batch = Batch::new(&self.snapshot_store.state().live());
         while let Some(entry) = entries.next().await {
-            batch.apply(entry?).map_err(io::Error::other)?;
+            batch.apply(entry?, self.snapshot_store.state()).map_err(io::Error::other)?;
             if batch.is_full() {
                 let next = Batch::new(&batch.live);
                 self.publish(std::mem::replace(&mut batch, next)).await?;

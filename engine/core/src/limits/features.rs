@@ -25,6 +25,10 @@ pub const AUDIT_QUEUE_MAX: usize = 65_536;
 pub const AUDIT_BATCH_MAX: usize = 2048;
 /// How long records are collected while no request waits for them.
 pub const AUDIT_BATCH_DELAY: Duration = Duration::from_millis(100);
+/// How long the second record of a change of values waits for a request whose sync it can share.
+pub const AUDIT_RESULT_DELAY: Duration = Duration::from_millis(2);
+/// The last records in which a member that starts looks for changes without a second record.
+pub const AUDIT_OPEN_RECORDS_MAX: usize = 16_384;
 /// A disk that takes longer for a batch counts as failed until it has finished.
 pub const AUDIT_SYNC_MAX: Duration = Duration::from_secs(2);
 /// Length of a label, detail or error in a record, bytes.

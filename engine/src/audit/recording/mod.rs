@@ -2,6 +2,7 @@
 
 pub(crate) mod callers; // records without an executed request
 pub(crate) mod fingerprints; // the fingerprints of the keys in records
+mod late_results; // the results that a crash has lost
 pub(crate) mod origins; // which records show that a key came into the group, or left it
 pub(crate) mod reads; // which reads of values are recorded, and which are counted (pure)
 pub(crate) mod requests; // what is recorded about each request (pure)
@@ -11,7 +12,9 @@ mod values; // what is recorded about changes of values and leases (pure)
 use std::sync::atomic::Ordering;
 
 use cryptoki_sys::CKR_TOKEN_NOT_PRESENT;
-use keyraft_core::domain::{AuditFull, Fingerprint, GroupOption, MemberId, ObjectId, PartitionId, Principal};
+use keyraft_core::domain::{
+    AuditFull, Fingerprint, GroupOption, MemberId, ObjectId, PartitionId, Principal, ValueOutcome,
+};
 use keyraft_policy::{Admitted, Caller, ValueRequest};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ApprovalCall, AuditDetails, ClientRequest, FailureKind, JoinAnswer,
@@ -39,6 +42,7 @@ pub struct AuditedRequest {
     requested: Option<(String, Option<u32>)>,
     /// Keeps room in the queue for the results of a transaction.
     room: Option<OwnedSemaphorePermit>,
+    is_approved: bool,
     partition: PartitionId,
     attempted: Option<(&'static str, Option<ObjectId>)>,
     pub(super) signing: Option<Signing>,
@@ -95,6 +99,7 @@ impl AuditLog {
             values: ValueRequest::of(client.caller(), request),
             requested: requested_value(request),
             room,
+            is_approved: false,
             partition,
             signing,
             unknown_key: fingerprint.err(),
@@ -115,6 +120,7 @@ impl AuditLog {
             values,
             requested,
             room,
+            is_approved,
             partition,
             attempted,
             signing,
@@ -148,7 +154,9 @@ impl AuditLog {
             self.add_result(&mut record, by, &result);
             self.add_secret_fingerprint(class, &mut record).await;
             let position = self.enqueue_record(class, record);
-            if class == Class::Change {
+            if !is_approved && is_kept_by_group(&result) && !self.stops_without_audit() {
+                self.answered.notify_one();
+            } else if class == Class::Change {
                 // The result is returned in any case, because the change has happened.
                 self.wait_until_synced(position).await;
                 step_ended("audit-result");
@@ -355,6 +363,12 @@ impl AuditLog {
     }
 }
 
+/// True for the result of a change of values that this member can [learn again](late_results) after a crash.
+fn is_kept_by_group(result: &ApiResult<Answer>) -> bool {
+    let answer = result.as_ref().ok().and_then(value_answer);
+    matches!(answer, Some(ValueAnswer::Written(outcome)) if !matches!(outcome, ValueOutcome::NoLease(_)))
+}
+
 pub(super) fn member_principal(member: MemberId) -> String {
     Caller::Member(member).principal().0
 }
@@ -435,6 +449,7 @@ impl AuditLog {
         record.who.clone_from(&client.who().0);
         self.add_person(client.caller(), &mut record);
         audited.description = Some((Class::Change, record.with_all(approval)));
+        audited.is_approved = true;
         audited.signing =
             slot_request(request).and_then(|call| Signing::of(called_partition(request), call, true));
     }

@@ -4,12 +4,28 @@
 
 use super::requests::add_result;
 use crate::audit::chain::record::{Outcome, Record};
-use keyraft_core::domain::{Expiry, Revision, ValueOutcome};
+use keyraft_core::domain::{ClientId, Expiry, LogIndex, RequestId, Revision, ValueOutcome};
 use keyraft_core::limits;
 use keyraft_protocol::{Transaction, ValueCall};
 
+pub(super) const REQUEST_ID: &str = "request_id";
+/// The number of a write in its transaction, from 1.
+pub(super) const WRITE: &str = "write";
+
 /// None for a call that changes nothing. A renewal only keeps what another record has, and is sent every few seconds.
 pub(super) fn describe(call: &ValueCall) -> Option<Record> {
+    let RequestId { client: ClientId { born, nonce }, sequence } = call.change()?.request;
+    Some(describe_change(call)?.with(REQUEST_ID, format!("{}.{nonce:016x}.{sequence}", born.0)))
+}
+
+pub(super) fn parse_request_id(text: &str) -> Option<RequestId> {
+    let (born, rest) = text.split_once('.')?;
+    let (nonce, sequence) = rest.split_once('.')?;
+    let client = ClientId { born: LogIndex(born.parse().ok()?), nonce: u64::from_str_radix(nonce, 16).ok()? };
+    Some(RequestId { client, sequence: sequence.parse().ok()? })
+}
+
+fn describe_change(call: &ValueCall) -> Option<Record> {
     match call {
         ValueCall::Write { name, data, .. } => Some(write(name, data.as_ref().map(|_| Expiry::Never))),
         ValueCall::Transact(_, transaction) => describe_transaction(transaction),
@@ -30,7 +46,8 @@ pub(super) fn describe(call: &ValueCall) -> Option<Record> {
 fn describe_transaction(transaction: &Transaction) -> Option<Record> {
     // Its size has not been checked yet.
     let writes = transaction.writes.iter().take(limits::TRANSACTION_STEPS_MAX);
-    let parts = Vec::from_iter(writes.map(|(name, put)| write(name, put.as_ref().map(|put| put.expiry))));
+    let parts = writes.map(|(name, put)| write(name, put.as_ref().map(|put| put.expiry)));
+    let parts = Vec::from_iter(parts.zip(1..).map(|(part, number)| part.with(WRITE, number)));
     let first = parts.first()?;
     let whole = Record { label: first.label.clone(), ..Record::new(&first.action) };
     Some(Record { parts, ..whole.with("writes", transaction.writes.len()) })
@@ -67,10 +84,9 @@ pub(super) fn add_outcome(record: &mut Record, outcome: &ValueOutcome) {
             record.objects.extend(objects.iter().flatten());
             add_revision(record, *revision);
         }
-        ValueOutcome::Committed { revision, objects } => {
-            for (part, object) in record.parts.iter_mut().zip(objects) {
-                let changed = |object| ValueOutcome::Changed { revision: *revision, object };
-                add_outcome(part, &object.map_or(ValueOutcome::Absent, changed));
+        ValueOutcome::Committed { .. } => {
+            for (part, number) in record.parts.iter_mut().zip(1..) {
+                add_outcome(part, &outcome_of_write(outcome, number));
             }
         }
         ValueOutcome::Leased(lease) => *record = with_expiry(std::mem::take(record), Expiry::With(*lease)),
@@ -79,6 +95,13 @@ pub(super) fn add_outcome(record: &mut Record, outcome: &ValueOutcome) {
             add_result(record, "no-lease", "the lease has ended, or is another caller's");
         }
     }
+}
+
+/// What the outcome of a transaction means for one of its writes.
+pub(super) fn outcome_of_write(outcome: &ValueOutcome, number: usize) -> ValueOutcome {
+    let ValueOutcome::Committed { revision, objects } = outcome else { return outcome.clone() };
+    let object = objects.get(number.wrapping_sub(1)).copied().flatten();
+    object.map_or(ValueOutcome::Absent, |object| ValueOutcome::Changed { revision: *revision, object })
 }
 
 pub(super) fn add_revision(record: &mut Record, revision: Revision) {
@@ -125,13 +148,16 @@ mod tests {
         assert_eq!(
             result(ValueOutcome::Committed { revision: Revision(40), objects }),
             [
-                "value put a Ok [7] life_ms=5000 revision=40 writes=3",
-                "value delete b Ok [] result=absent writes=3",
-                "value put c Ok [8] lease=3 revision=40 writes=3",
+                "value put a Ok [7] life_ms=5000 revision=40 write=1 writes=3",
+                "value delete b Ok [] result=absent write=2 writes=3",
+                "value put c Ok [8] lease=3 revision=40 write=3 writes=3",
             ]
         );
         let refused = result(ValueOutcome::Unmet { condition: 0, current: None });
-        assert_eq!((refused.len(), &*refused[1]), (3, "value delete b Refused [] result=differs writes=3"));
+        assert_eq!(
+            (refused.len(), &*refused[1]),
+            (3, "value delete b Refused [] result=differs write=2 writes=3")
+        );
     }
 
     #[test]

@@ -58,9 +58,14 @@ impl AuditLog {
         while self.queue.lock().is_empty() {
             self.queued.notified().await;
         }
+        let answered = async {
+            self.answered.notified().await;
+            sleep(limits::AUDIT_RESULT_DELAY).await;
+        };
         tokio::select! {
             // Requests that were woken together add their records first.
             () = self.awaited.notified() => tokio::task::yield_now().await,
+            () = answered => {}
             () = sleep(limits::AUDIT_BATCH_DELAY) => {}
         }
     }

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 #[path = "../../../../storage/tests/store/power.rs"]
-mod power;
+pub(super) mod power;
 
 const P256: KeyAlgorithm = KeyAlgorithm::Ec(Curve::P256);
 /// A label that tries to add a field and a line to an export.

@@ -1,8 +1,8 @@
 //! The audit records of values: transactions, leases, expiry, and reads that are repeated.
 
-use super::audit::{directory, records};
+use super::audit::{directory, power, records};
 use keyraft::{ConnectOptions, Values};
-use keyraft_engine::audit::{Outcome, Record};
+use keyraft_engine::audit::{Outcome, Record, list_files};
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{PIN, set_user_pin};
 use keyraft_tests::commands::run_json;
@@ -19,7 +19,8 @@ async fn application(group: &Group) -> Values {
 /// The label and the details of each successful record of an action.
 fn shown(records: &[Record], action: &str) -> Vec<String> {
     let show = |record: &Record| {
-        let details = record.details.iter().map(|(name, value)| format!("{name}={value}"));
+        let details = record.details.iter().filter(|(name, _)| *name != "request_id");
+        let details = details.map(|(name, value)| format!("{name}={value}"));
         Vec::from_iter(record.label.clone().into_iter().chain(details)).join(" ")
     };
     records.iter().filter(|it| it.action == action && it.outcome == Outcome::Ok).map(show).collect()
@@ -42,9 +43,9 @@ async fn transactions_leases_and_expiry_are_recorded() {
     .await;
     assert_eq!(
         shown(&all, "value put"),
-        [format!("old revision={first}"), format!("brief life_ms=1000 revision={second} writes=2")]
+        [format!("old revision={first}"), format!("brief life_ms=1000 revision={second} write=1 writes=2")]
     );
-    assert_eq!(shown(&all, "value delete"), [format!("old revision={second} writes=2")]);
+    assert_eq!(shown(&all, "value delete"), [format!("old revision={second} write=2 writes=2")]);
     let last = |action: &str| all.iter().rfind(|record| record.action == action).expect(action);
     assert_eq!(last("value expire").objects, last("value put").objects);
     assert_eq!(last("lease grant").details["lease"], last("lease end").details["lease"]);
@@ -105,4 +106,60 @@ async fn group_that_stops_without_its_log_answers_only_what_is_on_disk() {
         let refusal = values.get(name).await.expect_err("has no record");
         assert!(refusal.to_string().contains("audit log"), "{refusal}");
     }
+}
+
+#[tokio::test]
+async fn results_that_a_power_failure_has_lost_are_written_after_the_start() {
+    let Some(drive) = power::Drive::new(128) else { return };
+    let mut group = Group::prepare(&[Embedded]);
+    std::fs::create_dir(group.members[0].data()).expect("creates");
+    std::os::unix::fs::symlink(drive.path(), directory(&group, 0)).expect("links");
+    group.create_group().await;
+    let values = application(&group).await;
+    let revision = values.txn().put("a", "x").delete("b").commit().await.expect("commits");
+    group.kill(0);
+    drive.cut();
+    drive.restore();
+    // The failure may have come too late to take them.
+    let file = list_files(&directory(&group, 0)).expect("lists").pop().expect("has one").path;
+    let text = std::fs::read_to_string(&file).expect("reads");
+    let last_request = text.rfind(r#""outcome":"requested""#).expect("was synced");
+    let end = last_request + text[last_request..].find('\n').expect("is complete");
+    std::fs::write(&file, &text[..=end]).expect("writes");
+    for _ in 0..2 {
+        group.start(0).await;
+        wait_for_results(&group, 0).await;
+        group.stop(0).await;
+        let all = records(&group, 0).await;
+        assert_eq!(shown(&all, "value put"), [format!("a late=true revision={revision} write=1 writes=2")]);
+        assert_eq!(shown(&all, "value delete"), ["b late=true result=absent write=2 writes=2"]);
+    }
+}
+
+#[tokio::test]
+async fn killed_member_completes_its_records_although_the_caller_has_gone_on() {
+    let mut group = Group::form(&[Embedded; 3]).await;
+    let sockets = Vec::from_iter(group.members.iter().map(|member| member.socket.path().to_owned()));
+    let values = keyraft::Group::connect(sockets).expect("has members").values();
+    for member in 0..3 {
+        values.put(format!("before {member}"), "x").await.expect("puts");
+        group.kill(member);
+        values.put(format!("after {member}"), "x").await.expect("puts");
+        group.start(member).await;
+        group.wait_in_sync().await;
+        wait_for_results(&group, member).await;
+    }
+}
+
+/// Waits until each request about values in a member's log has a record with an outcome.
+async fn wait_for_results(group: &Group, member: usize) {
+    eventually(async || {
+        let (first, second): (Vec<_>, Vec<_>) =
+            records(group, member).await.into_iter().partition(|it| it.outcome == Outcome::Requested);
+        let id = |record: &Record| record.details.get("request_id").cloned();
+        let open =
+            first.iter().filter_map(id).find(|open| !second.iter().filter_map(id).any(|it| it == *open));
+        open.map_or(Ok(()), |open| Err(format!("{open} has no outcome in {second:#?}")))
+    })
+    .await;
 }
