@@ -99,6 +99,8 @@ async fn endless_files_are_refused_under_a_cap_on_memory_and_time() {
             refused $K key encrypt rsa --in $file
             refused $K key decrypt rsa --in $file
             refused $K value put name --in $file
+            refused $K value txn $file
+            refused $K value import $file
             refused $K client add web --kmip --csr $file
             for name in members.txt certificate.pem authority.pem; do
                 rm -rf copy; cp -a ann copy; ln -sf $(realpath -s $file) copy/$name

@@ -6,4 +6,5 @@ mod labels; // labels that are taken, or look like others
 mod large_files; // long and endless input
 pub(crate) mod telemetry; // diagnostics
 mod token_check; // `token check`
+mod value_locks; // `value lock`
 mod values; // values and watches

@@ -5,7 +5,7 @@ use keyraft_engine::audit::{Outcome, Record};
 use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::clients::{PIN, add_client, group_with, set_user_pin};
-use keyraft_tests::commands::{run, run_json, run_lines};
+use keyraft_tests::commands::{run, run_json, run_lines, shell};
 use keyraft_tests::search::SecretPatterns;
 use keyraft_tests::test_application::log_in;
 use keyraft_tests::{Group, STEP_LIMIT, eventually, locked};
@@ -87,7 +87,8 @@ async fn commands_keep_bytes_exact_and_tell_failures_apart() {
     assert_eq!(fs::read(&out).unwrap(), CONTENT);
     assert_eq!(fs::metadata(&out).unwrap().permissions().mode() & 0o777, 0o640);
     let data = data_encoding::BASE64.encode(CONTENT);
-    let expected = json!({"name": "db/password", "revision": first, "bytes": CONTENT.len(), "data": data});
+    let expected =
+        json!({"name": "db/password", "revision": first, "version": 1, "bytes": CONTENT.len(), "data": data});
     assert_eq!(run_json(&group, "value get db/password").await, expected);
 
     let second = put(&group, &format!("db/password --if-revision {first}"), b"second").await;
@@ -99,6 +100,17 @@ async fn commands_keep_bytes_exact_and_tell_failures_apart() {
         ("put db/password", &vec![7; 65_537], Exit::Usage, "65536 bytes"),
         (&format!("put {}", "n".repeat(257)), b"x", Exit::Usage, "257 bytes"),
         ("put db/password content", b"", Exit::Usage, "unexpected argument"),
+        (
+            "txn",
+            br#"{"if": [{"name": "db/password", "exists": false}]}"#,
+            Exit::ConditionFailed,
+            "db/password",
+        ),
+        ("txn", br#"{"delete": ["db/password"]"#, Exit::Usage, "ends too early"),
+        ("import", b"", Exit::Usage, "standard input: it is empty"),
+        ("export ", b"", Exit::Usage, "--all"),
+        ("delete --prefix ", b"", Exit::Usage, "--all"),
+        ("watch --name ", b"", Exit::Usage, "must not be empty"),
         ("get none", b"", Exit::NotFound, "no value 'none'"),
         ("delete none", b"", Exit::NotFound, "no value 'none'"),
         ("watch --after 99999999", b"", Exit::RevisionUnavailable, "keyraft value list"),
@@ -148,6 +160,38 @@ async fn watch_outlasts_its_member_and_ends_with_a_signal_or_its_reader() {
     assert_eq!((&change["change"], &change["revision"]), (&json!("delete"), &deleted));
     drop(lines);
     finish(child, Exit::Done).await;
+}
+
+#[tokio::test]
+async fn watch_marks_the_end_of_a_transaction_and_selects_one_name() {
+    let group = Group::form(&[Embedded]).await;
+    let start = put(&group, "other", b"x").await;
+    let both = br#"{"put": [{"name": "db", "text": "1"}, {"name": "db2", "text": "2"}]}"#;
+    pipe(&group, "txn", both, Exit::Done).await;
+    let last = put(&group, "db", b"3").await;
+    let together = run_json(&group, "value get db2").await["revision"].clone();
+    let (_child, mut lines) = watch(&group, &format!("db --after {start} --json"));
+    for ends in [false, true] {
+        let change: Value = serde_json::from_str(&next(&mut lines).await).expect("is JSON");
+        assert_eq!((&change["revision"], &change["ends_revision"]), (&together, &json!(ends)));
+    }
+    let (_child, mut lines) = watch(&group, &format!("--name db --after {start}"));
+    assert_eq!(next(&mut lines).await, format!("{together} put db"));
+    assert_eq!(next(&mut lines).await, format!("{last} put db"));
+}
+
+#[tokio::test]
+async fn deletion_by_prefix_spares_what_was_written_after_its_question() {
+    let script = r#"
+        for name in db/a db/b; do printf x | $K value put $name; done
+        answer() {
+            rm -f shown; (for _ in $(seq 1200); do grep -qs 'y/N' shown && break; sleep 0.05; done
+                printf y | $K value put $2 >&2; echo $1) | script -qfec "$K value delete --prefix db/" shown
+        }
+        code=0; answer n other || code=$?; test $code = 4
+        code=0; answer y db/b || code=$?; test $code = 13; $K value get db/a
+        answer y db/c; test "$($K value list db/ | grep -o '^db/.')" = db/c"#;
+    shell(&Group::form(&[Embedded]).await, script).await;
 }
 
 #[tokio::test]

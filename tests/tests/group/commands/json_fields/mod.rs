@@ -19,12 +19,13 @@ const UPDATE: &str = "KEYRAFT_UPDATE_SCRIPTS";
 const SCRIPTS: [&str; 5] = ["addresses", "approvals", "declared", "groups", "machine"];
 
 /// The commands that print no JSON when they succeed, and why.
-const WITHOUT_JSON: [(&str, &str); 5] = [
+const WITHOUT_JSON: [(&str, &str); 6] = [
     ("kms-plugin", "it only writes its log"),
     ("manuals", "it only writes files"),
     ("serve", "it only writes its log"),
     ("setup-member", "it is a step of `setup`, which prints the result"),
     ("setup-token", "it is a step of `setup`, which prints the result"),
+    ("value lock", "the output is that of its command"),
 ];
 
 fn path(script: &str, extension: &str) -> PathBuf {
