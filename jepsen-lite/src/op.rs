@@ -57,11 +57,28 @@ pub enum Op {
     ListValues {
         local: bool,
     },
+    /// A page with at most `limit` values. With `at`, it continues the listing of that revision after the name in the text.
+    ListPage {
+        limit: u32,
+        at: Option<u64>,
+    },
     /// One page of a watch that has reached the revision `after`. With `waits`, the member may wait for a change.
     Watch {
         after: u64,
         waits: bool,
     },
+    /// All its puts write one number. It deletes a value only with a condition on its revision, so each write is a change.
+    Transact {
+        until_decided: bool,
+    },
+    /// The name of a call about a lease is what the names of its values begin with, and the key is its id.
+    GrantLease,
+    RenewLease,
+    EndLease,
+    /// Puts an entry with this content into the queue of a lock.
+    Contend(u64),
+    /// The name is that of the entry, and the key is its token.
+    AwaitLock,
 
     /// keyraft has no such operations. They occur in the histories that test the checker itself.
     GetText,
@@ -76,7 +93,7 @@ impl Op {
         matches!(
             self,
             Find | Use | Read | ReadRegister | SessionUse | Login | UseWithOtherLogin | ListDeleted
-        ) || matches!(self, GetValue { .. } | ListValues { .. } | Watch { .. } | GetText)
+        ) || matches!(self, GetValue { .. } | ListValues { .. } | ListPage { .. } | Watch { .. } | GetText)
     }
 
     /// True if it is decided in the log, and so never from an old state.
@@ -147,9 +164,18 @@ pub struct Call {
     /// The only member that the client uses. In a tenant, the one that receives the first attempt.
     #[serde(default, skip_serializing_if = "is_default")]
     pub member: Option<usize>,
-    /// True for the observation of that member at the end.
+    /// True for an observation at the end.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_final: bool,
+    /// What a transaction requires.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub conditions: Vec<(String, Condition)>,
+    /// What a transaction puts, or with None deletes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub writes: Vec<(String, Option<u64>)>,
+    /// The lifetime of the lease, or of the values that it puts. 0 if they do not expire.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub life_ms: u64,
 }
 
 impl Call {
@@ -160,6 +186,11 @@ impl Call {
     /// An operator's call in a tenant, at the first member.
     pub fn in_tenant(op: Op, tenant: u32, key: Option<u64>) -> Self {
         Self { op, tenant, key, member: Some(0), ..Self::default() }
+    }
+
+    /// What a transaction requires of a value.
+    pub fn condition_on(&self, name: &str) -> Option<Condition> {
+        self.conditions.iter().find(|(own, _)| own == name).map(|(_, condition)| *condition)
     }
 }
 
@@ -186,12 +217,12 @@ pub enum Ending {
         tag: String,
         text: String,
     },
-    /// None for a register that was never written.
+    /// The number in a register, or None if it was never written. Also the id of a new lease.
     Number(Option<u64>),
     Text(String),
     /// The write of a value has this revision.
     Written(u64),
-    /// The answer to a get. None also if there was no value to delete.
+    /// The answer to a get, or a contender's entry. None also if there was no value to delete.
     Found(Option<Row>),
     /// A page of a listing at this revision, or of a watch that has reached it. `more` if a listing has further pages.
     Page {
@@ -199,11 +230,18 @@ pub enum Ending {
         revision: u64,
         more: bool,
     },
+    /// Whether a contender holds its lock, and for how long after the start of the call it counts on its lease.
+    Turn {
+        holds: bool,
+        lasts_ms: u64,
+    },
 
-    /// The key does not exist. Like the next three, this is a result that the checkers verify.
+    /// The key or the lease does not exist. Like the next four, this is a result that the checkers verify.
     Absent,
     /// For a value that exists, with its revision.
     ConditionFailed(Option<u64>),
+    /// The same for the condition of a transaction on this name.
+    Unmet(String, Option<u64>),
     /// The changes after the watch's revision are not kept.
     TooOld,
     /// The watch's revision is said to be from another history.
@@ -217,8 +255,8 @@ pub enum Ending {
 
 impl Ending {
     pub fn is_ok(&self) -> bool {
-        self.is_answered()
-            && !matches!(self, Self::Absent | Self::ConditionFailed(_) | Self::TooOld | Self::Foreign)
+        use Ending::*;
+        self.is_answered() && !matches!(self, Absent | ConditionFailed(_) | Unmet(..) | TooOld | Foreign)
     }
 
     pub fn is_answered(&self) -> bool {

@@ -3,7 +3,8 @@
 //! do all that, so it is asked of many seeds together.
 
 use super::analysis::{Analysis, Finding};
-use super::values::shown_rows;
+use super::known_writes::shown_rows;
+use super::leases::required_lock;
 use crate::history::{Event, Process, Record, events};
 use crate::nemesis::Fault;
 use crate::op::{Condition, Ending, Op, Workload};
@@ -18,7 +19,9 @@ const TENANT_CALLS: &str =
 const RARE_TENANT_CALLS: &str =
     "Read,Purge,Protect(false),call with no-officer,call with no-login,call with protection";
 const VALUE_CALLS: &str = "put,conditional put,put with a failed condition,delete,conditional delete,\
-                           delete with a failed condition,get,local get,listing,local listing,watch";
+                           delete with a failed condition,get,local get,listing,local listing,watch,later page,\
+                           transaction,transaction with a failed condition,renewal,lock,write of a holder";
+const RARE_VALUE_CALLS: &str = "write of a former holder,end of a lease,expiry";
 /// Even a short seed must have these, because its workers try them after the faults.
 const LAST_VALUE_CALLS: &str = "put,listing";
 
@@ -130,21 +133,32 @@ impl Counts {
 fn coverage_name(record: &Record) -> Option<String> {
     let verb = |content: Option<u64>| if content.is_some() { "put" } else { "delete" };
     let locality = |local: bool| if local { "local " } else { "" };
+    let is_fenced = required_lock(record).is_some();
     Some(match (record.process, record.op, &record.ending) {
         _ if record.is_final => return None,
         (Process::Tenants(_), _, Ending::Failed(why)) => format!("tenant call with {why}"),
         (_, Op::WriteValue(content, _), Ending::ConditionFailed(_)) => {
             format!("value {} with a failed condition", verb(content))
         }
+        (.., Ending::Unmet(..)) if is_fenced => "value write of a former holder".into(),
+        (.., Ending::Unmet(..)) => "value transaction with a failed condition".into(),
+        (_, Op::RenewLease | Op::AwaitLock | Op::EndLease, Ending::Absent) => "value expiry".into(),
         (.., ending) if !ending.is_ok() => return None,
         (Process::Client(_), op, _) => op.name(),
         (Process::Tenants(_), op, _) => format!("tenant {}", op.name()),
+        (_, Op::Transact { .. }, _) if is_fenced => "value write of a holder".into(),
+        (_, Op::Transact { .. }, _) => "value transaction".into(),
+        (_, Op::RenewLease, _) => "value renewal".into(),
+        (_, Op::EndLease, _) => "value end of a lease".into(),
+        (.., Ending::Turn { holds: true, .. }) => "value lock".into(),
         _ if shown_rows(record).is_empty() => return None,
         (_, Op::WriteValue(content, Condition::Always), _) => format!("value {}", verb(content)),
         (_, Op::WriteValue(content, _), _) => format!("value conditional {}", verb(content)),
         (_, Op::GetValue { local }, _) => format!("value {}get", locality(local)),
         (_, Op::ListValues { local }, _) => format!("value {}listing", locality(local)),
-        _ => "value watch".into(),
+        (_, Op::ListPage { at: Some(_), .. }, _) => "value later page".into(),
+        (_, Op::Watch { .. }, _) => "value watch".into(),
+        _ => return None,
     })
 }
 
@@ -189,6 +203,9 @@ pub fn missing_in_all_seeds(
     let mut missing = [counts.missing(workload, faults), counts.missing_calls("", IMPORT)].concat();
     missing.extend(
         counts.missing_calls("tenant ", RARE_TENANT_CALLS).into_iter().filter(|_| workload.has_tenants()),
+    );
+    missing.extend(
+        counts.missing_calls("value ", RARE_VALUE_CALLS).into_iter().filter(|_| workload.has_values()),
     );
     if faults.iter().any(|fault| fault.forces_election()) && counts.primaries <= seeds {
         missing.push(format!(

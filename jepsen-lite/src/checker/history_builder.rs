@@ -1,11 +1,12 @@
 //! Small histories for the tests of the checkers: a correct one, and the parts of wrong ones.
 
 use super::analysis::{Analysis, Finding};
+use super::known_writes::{KnownWrites, with_single_writes};
 use crate::history::{
     ActiveFault, Demands, Event, Group, History, ListedKey, Probe, ProbeResult, Process, Status,
 };
 use crate::nemesis::Fault;
-use crate::op::{Call, Ending, Op, WorkloadConfig};
+use crate::op::{Call, Condition, Ending, Op, Row, WorkloadConfig};
 use std::time::Duration;
 
 #[derive(Clone)]
@@ -44,6 +45,20 @@ pub fn on(op: Op, key: u64) -> Call {
 
 pub fn creation(tag: &str) -> Call {
     Call { tag: tag.into(), ..Call::new(Op::Create, "a", None) }
+}
+
+pub fn transaction(conditions: &[(&str, Condition)], writes: &[(&str, Option<u64>)]) -> Call {
+    Call {
+        conditions: conditions.iter().map(|(name, condition)| (name.to_string(), *condition)).collect(),
+        writes: writes.iter().map(|(name, content)| (name.to_string(), *content)).collect(),
+        ..Call::new(Op::Transact { until_decided: false }, "", None)
+    }
+}
+
+/// Each row is a name, a revision and a content.
+pub fn page(rows: &[(&str, u64, Option<u64>)], revision: u64) -> Ending {
+    let rows = rows.iter().map(|&(name, revision, content)| Row { name: name.into(), revision, content });
+    Ending::Page { rows: rows.collect(), revision, more: false }
 }
 
 pub fn unknown() -> Ending {
@@ -166,6 +181,16 @@ impl HistoryBuilder {
     pub fn check<T>(self, checker: impl Fn(&Analysis<'_>) -> T) -> T {
         checker(&Analysis::of(&self.build()).expect("the history is consistent"))
     }
+}
+
+/// The finding of a checker of values about these calls. Each takes a millisecond, and so does the pause after it.
+pub fn check_values(
+    checker: fn(&Analysis<'_>, &KnownWrites<'_>) -> Finding,
+    calls: &[(Call, Ending)],
+) -> Finding {
+    let add = |history: HistoryBuilder, (call, ending)| history.call_by(Process::Values(0), call, ending);
+    let history = calls.iter().cloned().fold(serve(), add);
+    history.check(|run| checker(run, &KnownWrites::of(&with_single_writes(&run.value_calls))))
 }
 
 /// Keys are created, used and deleted, a member is killed, and at the end all members have the same keys.

@@ -7,10 +7,13 @@ mod excuses; // when a member may answer from an old state, or lose a session ke
 #[cfg(test)]
 mod history_builder; // small histories for the tests
 mod keys; // no key is lost, invented, doubled or revived
+mod known_writes; // what the answers show about the writes of values
+mod leases; // values expire in time, and a lock has one holder
 mod linear; // linearizability of each label and register
 mod members; // elections, recovery, exits, addresses and host configurations
 mod tenants; // nothing crosses between tenants, and only a restore revives a key
 mod tokens; // what tokens, disks and the traffic hold
+mod transactions; // the conditions of transactions hold in the order of their revisions
 mod uses; // where and when keys can be used and read
 mod values; // values, their revisions, listings and watches
 

@@ -1,159 +1,32 @@
-//! The checkers of values. They share what the answers of a run show about the writes that took effect, and about the
-//! revisions that were reached.
+//! The checkers of single values, of their listings and of their watches. They see each write of a transaction as a call with
+//! the transaction's revision, so they also find a transaction of which only a part is shown.
 
 use super::analysis::{Analysis, Finding};
+use super::known_writes::{
+    KnownWrites, Reached, complaint, reached_revision, shown_rows, with_single_writes,
+};
 use super::linear::{complaints, timed};
+use super::{leases, transactions};
 use crate::history::{Event, Record, events};
 use crate::limits;
 use crate::model::{Fact, Keyraft};
 use crate::op::{Condition, Ending, Op, Row};
 use crate::wgl::{Resumable, Search, run_round_robin};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Excluded, Included};
+use std::collections::BTreeMap;
 
-pub fn check(run: &Analysis<'_>, budget: u64) -> [Finding; 5] {
-    let writes = &KnownWrites::of(&run.value_calls);
+pub fn check(run: &Analysis<'_>, budget: u64) -> [Finding; 8] {
+    let calls = with_single_writes(&run.value_calls);
+    let writes = &KnownWrites::of(&calls);
     [
         linear(run, writes, budget),
         revisions(run, writes),
         listings(run, writes),
         age(run, writes),
         watches(run, writes),
+        transactions::serializable(run, writes),
+        leases::expiry(run, writes),
+        leases::locks(run, writes),
     ]
-}
-
-/// The writes that an answer shows: its own, or those that it has read.
-pub fn shown_rows(call: &Record) -> Vec<Row> {
-    match (call.op, &call.ending) {
-        (Op::WriteValue(content, _), &Ending::Written(revision)) => {
-            vec![Row { name: call.name.clone(), revision, content }]
-        }
-        (_, Ending::Found(row)) => Vec::from_iter(row.clone()),
-        (_, Ending::Page { rows, .. }) => rows.clone(),
-        _ => Vec::new(),
-    }
-}
-
-/// A revision that the group had reached when it answered, or 0.
-fn reached_revision(call: &Record) -> u64 {
-    match call.ending {
-        Ending::Written(revision)
-        | Ending::Found(Some(Row { revision, .. }))
-        | Ending::ConditionFailed(Some(revision))
-        | Ending::Page { revision, .. } => revision,
-        _ => 0,
-    }
-}
-
-/// The writes of one name.
-#[derive(Default)]
-struct Name<'a> {
-    /// The content at each revision that any client has seen. None for a delete.
-    seen: BTreeMap<u64, Option<u64>>,
-    /// The calls that have or may have written: by the content, and with None the deletes.
-    calls: BTreeMap<Option<u64>, Vec<&'a Record>>,
-}
-
-impl Name<'_> {
-    /// The writes after one revision and up to another.
-    fn between(&self, after: u64, up_to: u64) -> impl Iterator<Item = (&u64, &Option<u64>)> {
-        self.seen.range((Excluded(after), Included(up_to.max(after))))
-    }
-
-    /// True if it can have had this revision, or with None been absent, at some revision from `first` to `last`, and
-    /// before the event `answered`.
-    fn may_have_been(&self, revision: Option<u64>, first: u64, last: u64, answered: usize) -> bool {
-        if let Some(revision) = revision {
-            return revision <= last && self.between(revision, first).next().is_none();
-        }
-        let is_delete_between = |call: &&Record| match call.ending {
-            Ending::Written(revision) => first < revision && revision <= last,
-            // Nobody may have seen its revision.
-            _ => true,
-        };
-        let mut deletes = self.calls.get(&None).into_iter().flatten();
-        self.seen.range(..=first).next_back().is_none_or(|(_, content)| content.is_none())
-            || deletes.any(|call| call.called < answered && is_delete_between(call))
-    }
-}
-
-/// The writes of all names.
-struct KnownWrites<'a> {
-    names: BTreeMap<String, Name<'a>>,
-    /// The revision with which each content was first seen.
-    revisions: BTreeMap<u64, u64>,
-}
-
-impl<'a> KnownWrites<'a> {
-    fn of(calls: &'a [Record]) -> Self {
-        let mut known = Self { names: BTreeMap::new(), revisions: BTreeMap::new() };
-        for call in calls {
-            if let Op::WriteValue(content, _) = call.op
-                && matches!(call.ending, Ending::Written(_) | Ending::Unknown(_))
-            {
-                known
-                    .names
-                    .entry(call.name.clone())
-                    .or_default()
-                    .calls
-                    .entry(content)
-                    .or_default()
-                    .push(call);
-            }
-            for Row { name, revision, content } in shown_rows(call) {
-                known.names.entry(name).or_default().seen.entry(revision).or_insert(content);
-                if let Some(content) = content {
-                    known.revisions.entry(content).or_insert(revision);
-                }
-            }
-        }
-        known
-    }
-
-    /// The names under a prefix.
-    fn under(&self, prefix: &str) -> impl Iterator<Item = (&String, &Name<'a>)> {
-        self.names.range(prefix.to_string()..).take_while(move |(name, _)| name.starts_with(prefix))
-    }
-
-    /// What a get or a listing says about each name that was ever written: its row, or that it is absent.
-    fn read_by<'s>(&'s self, call: &'s Record) -> Vec<(&'s String, &'s Name<'a>, Option<Row>)> {
-        let names = match (call.op, &call.ending) {
-            (Op::GetValue { .. }, Ending::Found(_)) => Vec::from_iter(self.names.get_key_value(&call.name)),
-            (Op::ListValues { .. }, Ending::Page { rows, more, .. }) => {
-                let is_on_page = |name: &String| !more || rows.last().is_some_and(|last| *name <= last.name);
-                self.under(&call.name).filter(|(name, _)| is_on_page(name)).collect()
-            }
-            _ => Vec::new(),
-        };
-        let rows = shown_rows(call);
-        let row_of = |name: &String| rows.iter().find(|row| row.name == *name).cloned();
-        names.into_iter().map(|(name, writes)| (name, writes, row_of(name))).collect()
-    }
-}
-
-/// The highest revision in the answers of some calls, at each event.
-struct Reached(BTreeMap<usize, u64>);
-
-impl Reached {
-    fn by<'a>(calls: impl IntoIterator<Item = &'a Record>) -> Self {
-        let mut answers =
-            BTreeMap::from_iter(calls.into_iter().map(|call| (call.answered, reached_revision(call))));
-        let mut highest = 0;
-        for revision in answers.values_mut() {
-            highest = highest.max(*revision);
-            *revision = highest;
-        }
-        Self(answers)
-    }
-
-    fn before(&self, event: usize) -> u64 {
-        self.0.range(..event).next_back().map_or(0, |(_, revision)| *revision)
-    }
-}
-
-/// The complaint about a call.
-fn complaint(run: &Analysis<'_>, call: &Record, why: &str) -> String {
-    format!("{:?} '{}' of {} ({}) {why}", call.op, call.name, call.process, run.at(call.called))
 }
 
 /// What a call is for each name. A listing reads several.
@@ -174,7 +47,7 @@ fn facts<'a>(call: &'a Record, writes: &'a KnownWrites<'_>) -> Vec<(&'a String, 
             };
             vec![(&call.call.name, fact)]
         }
-        Op::GetValue { local: false } | Op::ListValues { local: false } => {
+        Op::GetValue { local: false } | Op::ListValues { local: false } | Op::ListPage { at: None, .. } => {
             let read = writes.read_by(call).into_iter();
             read.map(|(name, _, row)| (name, Fact::Content(row.and_then(|row| row.content)))).collect()
         }
@@ -186,7 +59,7 @@ fn facts<'a>(call: &'a Record, writes: &'a KnownWrites<'_>) -> Vec<(&'a String, 
 /// revisions grow. That holds also while isolated members serve.
 fn linear(run: &Analysis<'_>, writes: &KnownWrites<'_>, budget: u64) -> Finding {
     let mut names = BTreeMap::<_, Vec<_>>::new();
-    for call in &run.value_calls {
+    for call in writes.calls {
         facts(call, writes)
             .into_iter()
             .for_each(|(name, fact)| names.entry(name).or_default().push(timed(call, fact)));
@@ -205,11 +78,17 @@ fn linear(run: &Analysis<'_>, writes: &KnownWrites<'_>, budget: u64) -> Finding 
 }
 
 /// Everything that a client sees was written, by one call and with one revision. That revision is higher than every one that
-/// any client had seen before the call.
+/// any client had seen before the call. Only the writes of one call, or values that expire, share a revision.
 fn revisions(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
-    let reached = Reached::by(&run.value_calls);
-    let (mut complaints, mut by_revision, mut acknowledged) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
-    for call in &run.value_calls {
+    #[derive(Clone, PartialEq)]
+    enum Origin {
+        /// The call that began at this event.
+        Call(usize),
+        Expiry,
+        Undecided(Row),
+    }
+    let (mut complaints, mut by_revision) = (Vec::new(), BTreeMap::new());
+    for call in writes.calls {
         for row in shown_rows(call) {
             let Row { name, revision, content } = &row;
             let mut complain =
@@ -218,10 +97,10 @@ fn revisions(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
                 author.called < call.answered
                     && (author.ending.is_unknown() || reached_revision(author) == *revision)
             };
-            let authors = writes.names[name].calls.get(content).into_iter().flatten();
-            match authors.copied().find(can_be_author) {
+            let mut authors = writes.names[name].calls.get(content).into_iter().flatten().copied();
+            match authors.clone().find(can_be_author) {
                 None => complain("which no call has written"),
-                Some(author) if reached.before(author.called) >= *revision => {
+                Some(author) if writes.reached.before(author.called) >= *revision => {
                     complain("but that revision was reached before the write began");
                 }
                 Some(_) => {}
@@ -229,9 +108,13 @@ fn revisions(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
             if content.is_some_and(|number| writes.revisions[&number] != *revision) {
                 complain("but that content has another revision too");
             }
-            let is_acknowledged_twice =
-                matches!(call.op, Op::WriteValue(..)) && !acknowledged.insert(*revision);
-            if *by_revision.entry(*revision).or_insert_with(|| row.clone()) != row || is_acknowledged_twice {
+            let origin = match authors.find(|author| author.ending == Ending::Written(*revision)) {
+                _ if matches!(call.op, Op::WriteValue(..)) => Origin::Call(call.called),
+                Some(author) => Origin::Call(author.called),
+                None if content.is_none() && writes.names[name].expires => Origin::Expiry,
+                None => Origin::Undecided(row.clone()),
+            };
+            if *by_revision.entry(*revision).or_insert_with(|| origin.clone()) != origin {
                 complain("but another write has that revision too");
             }
         }
@@ -246,17 +129,27 @@ fn revisions(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
     Finding::requiring("revisions", by_revision.len(), "writes of values", complaints)
 }
 
-/// A listing is the state at its revision.
+/// A page of a listing is the state at its revision, which is that of the first page.
 fn listings(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
-    let (mut complaints, mut checked) = (Vec::new(), 0);
+    let (mut complaints, mut checked, first_fault) = (Vec::new(), 0, first_fault(run));
     for call in &run.value_calls {
-        let (Op::ListValues { .. }, Ending::Page { rows, revision, .. }) = (call.op, &call.ending) else {
+        let (limit, at) = match call.op {
+            Op::ListValues { .. } => (usize::MAX, None),
+            Op::ListPage { limit, at } => (limit as usize, at),
+            _ => continue,
+        };
+        let Ending::Page { rows, revision, .. } = &call.ending else {
+            complaints.extend(wrong_refusal(call, first_fault).map(|why| complaint(run, call, why)));
             continue;
         };
         if !rows.is_sorted_by(|a, b| a.name < b.name)
-            || rows.iter().any(|row| !row.name.starts_with(&call.name))
+            || rows.iter().any(|row| !row.name.starts_with(&call.name) || row.name <= call.text)
+            || rows.len() > limit
         {
-            complaints.push(complaint(run, call, &format!("is out of order or of its prefix: {rows:?}")));
+            complaints.push(complaint(run, call, &format!("is out of order or of its range: {rows:?}")));
+        }
+        if at.is_some_and(|at| at != *revision) {
+            complaints.push(complaint(run, call, &format!("continues at revision {revision}")));
         }
         for (name, known, row) in writes.read_by(call) {
             checked += 1;
@@ -274,10 +167,14 @@ fn listings(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
 /// what its own client has seen, unless an isolated member may have served it.
 fn age(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
     let calls = &run.value_calls;
-    let (by_all, mut by_worker) = (Reached::by(calls), BTreeMap::new());
+    let (by_all, mut by_worker) = (&writes.reached, BTreeMap::new());
     let (mut complaints, mut checked) = (Vec::new(), 0);
     for call in calls {
-        let (Op::GetValue { local } | Op::ListValues { local }) = call.op else { continue };
+        let local = match call.op {
+            Op::GetValue { local } | Op::ListValues { local } => local,
+            Op::ListPage { at: None, .. } => false,
+            _ => continue,
+        };
         if local && run.isolation.may_serve_isolated(None, call.called, call.answered) {
             continue;
         }
@@ -304,13 +201,14 @@ fn age(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
 /// Each page of a watch has exactly the writes under its prefix from its start to its end, in order. The next page starts at
 /// that end, so the watch misses and repeats nothing. [`revisions`] finds changes that nobody wrote.
 fn watches(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
-    let reached = Reached::by(&run.value_calls);
-    let first_fault =
-        events!(run.history, Event::FaultBegin(_) => ()).next().map_or(usize::MAX, |(at, ())| at);
+    let first_fault = first_fault(run);
     let (mut complaints, mut changes, mut too_old) = (Vec::new(), 0, 0);
     for call in &run.value_calls {
         let Op::Watch { after, waits } = call.op else { continue };
         let mut complain = |why: &str| complaints.push(complaint(run, call, why));
+        if let Some(why) = wrong_refusal(call, first_fault) {
+            complain(why);
+        }
         match call.ending {
             Ending::Page { ref rows, revision, .. } => {
                 changes += rows.len();
@@ -327,22 +225,31 @@ fn watches(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
                 if *rows != expected || revision < after {
                     complain(&format!("has {rows:?} up to revision {revision}, in place of {expected:?}"));
                 }
-                let seen = reached.before(call.called);
+                let seen = writes.reached.before(call.called);
                 if rows.is_empty() && !waits && revision < seen {
                     complain(&format!(
                         "says that nothing follows revision {revision}, but {seen} was seen before"
                     ));
                 }
             }
-            Ending::TooOld if call.answered < first_fault => {
-                complain("is too old, although there was no fault")
-            }
             Ending::TooOld => too_old += 1,
-            Ending::Foreign => complain("is refused as from another history, although nothing was restored"),
             _ => {}
         }
     }
     Finding::requiring("watches", changes, "watched changes", complaints).with(&[("too-old", too_old)])
+}
+
+fn first_fault(run: &Analysis<'_>) -> usize {
+    events!(run.history, Event::FaultBegin(_) => ()).next().map_or(usize::MAX, |(at, ())| at)
+}
+
+/// What is wrong if a watch or a listing could not continue at its revision.
+fn wrong_refusal(call: &Record, first_fault: usize) -> Option<&'static str> {
+    match call.ending {
+        Ending::TooOld if call.answered < first_fault => Some("is too old, although there was no fault"),
+        Ending::Foreign => Some("is refused as from another history, although nothing was restored"),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -381,11 +288,6 @@ mod tests {
 
     fn watch(after: u64) -> Call {
         Call::new(Op::Watch { after, waits: false }, "", None)
-    }
-
-    fn page(rows: &[(&str, u64, Option<u64>)], revision: u64) -> Ending {
-        let rows = rows.iter().map(|&(name, revision, content)| Row { name: name.into(), revision, content });
-        Ending::Page { rows: rows.collect(), revision, more: false }
     }
 
     /// Worker 0 has put 1 and 2 into `a` at the revisions 10 and 20, and 3 into `b` at 30.
@@ -476,6 +378,52 @@ mod tests {
             assert_eq!(after_puts(&[(list(true), page(rows, revision))]), [LISTINGS], "{rows:?}");
         }
         assert_eq!(after_puts(&[(list(false), page(&[second], 25))]), [LINEAR, STALE]);
+    }
+
+    #[test]
+    fn later_page_is_the_state_at_the_revision_of_the_first() {
+        let later =
+            |at| Call { text: "a".into(), ..Call::new(Op::ListPage { limit: 1, at: Some(at) }, "", None) };
+        let (second, other) = (("a", 20, Some(2)), ("b", 30, Some(3)));
+        assert_eq!(after_puts(&[(later(25), page(&[], 25)), (later(30), page(&[other], 30))]), NONE);
+        for (at, ending) in [
+            (25, page(&[other], 25)),
+            (25, page(&[other], 30)),
+            (30, page(&[], 30)),
+            (25, page(&[second], 25)),
+            (25, Ending::TooOld),
+        ] {
+            assert_eq!(after_puts(&[(later(at), ending.clone())]), [LISTINGS], "{ending:?}");
+        }
+    }
+
+    #[test]
+    fn transaction_is_shown_whole_and_under_one_revision_even_without_an_answer() {
+        let call = transaction(&[("b", Revision(30))], &[("a", Some(4)), ("b", None), ("c", Some(4))]);
+        let (a, b, c) = (("a", 40, Some(4)), ("b", 40, None), ("c", 40, Some(4)));
+        for ending in [Written(40), unknown()] {
+            let then = |read, answer| after_puts(&[(call.clone(), ending.clone()), (read, answer)]);
+            assert_eq!(then(watch(30), page(&[a, b, c], 40)), NONE);
+            assert_eq!(then(list(false), page(&[a, c], 40)), NONE);
+            assert_eq!(then(watch(30), page(&[a, b], 40)), [WATCHES]);
+            assert_eq!(then(watch(30), page(&[a, b, ("c", 41, Some(4))], 41)), [REVISIONS, WATCHES]);
+            assert_eq!(then(list(true), page(&[a, ("b", 30, Some(3)), c], 40)), [LISTINGS]);
+        }
+        let other = (write("d", Some(5), Always), unknown());
+        let both = (watch(30), page(&[a, b, c, ("d", 40, Some(5))], 40));
+        assert_eq!(after_puts(&[other, (call, Written(40)), both]), [REVISIONS]);
+    }
+
+    #[test]
+    fn value_with_a_lifetime_is_deleted_once_and_at_the_latest_with_its_lease() {
+        let writes = [("t/1/x", Some(4)), ("t/1/y", Some(4))];
+        let put = (Call { name: "t/1/".into(), life_ms: 1, ..transaction(&[], &writes) }, Written(40));
+        let (x, y) = (("t/1/x", 50, None), ("t/1/y", 50, None));
+        assert_eq!(after_puts(&[put.clone(), (watch(40), page(&[x, y], 50))]), NONE);
+        assert_eq!(after_puts(&[put.clone(), (watch(40), page(&[x, ("t/1/x", 60, None)], 60))]), [REVISIONS]);
+        let end = (Call::new(Op::EndLease, "t/1/", None), Written(50));
+        assert_eq!(after_puts(&[put.clone(), end.clone(), (watch(40), page(&[x, y], 50))]), NONE);
+        assert_eq!(after_puts(&[put, end, (watch(40), page(&[x], 50))]), [WATCHES]);
     }
 
     #[test]

@@ -91,6 +91,12 @@ const MUTANT_TESTS: &[MutantTest] = &[
     value_test(Mutant::OmitListedValue, "kill", "listings are states"),
     value_test(Mutant::SkipWatchedChange, "kill", "watches"),
     value_test(Mutant::RepeatWatchedChange, "kill", "watches"),
+    value_test(Mutant::CommitPartOfTransaction, "kill", "listings are states"),
+    value_test(Mutant::IgnoreOtherConditions, "kill", "transactions are serializable"),
+    value_test(Mutant::ListNewerPages, "kill", "listings are states"),
+    value_test(Mutant::ExpireByWallClock, "clock", "leases"),
+    value_test(Mutant::IgnoreRenewal, "pause", "leases"),
+    value_test(Mutant::GrantHeldLock, "pause", "locks"),
     MutantTest {
         access: "address",
         ..mutant_test(Mutant::GrantAddressEarly, ("serve", "pause", "10"), 6, "one holder per address")
