@@ -89,7 +89,9 @@ impl Life<'_> {
             let mut own =
                 Vec::from_iter(version.state.keys.iter().map(|key| Key { value: 0, ..key.clone() }));
             own.sort();
-            own == sorted && version.state.contents == contents
+            // Only a restore of the whole group shows the values that expire.
+            let permanent = version.state.contents.iter().filter(|(_, content)| content.lifetime.is_none());
+            own == sorted && permanent.map(|(place, content)| (place, &content.number)).eq(&contents)
         });
         if versions.is_empty() {
             return Check::Effects.fails(format!(
@@ -238,6 +240,7 @@ impl Life<'_> {
         (self.approvals.is_later_approved, self.approvals.may_have_leftovers) = (Some(false), false);
         self.has_newer_values = None;
         self.watches.values_mut().for_each(|watch| watch.is_foreign = true);
+        self.lease.iter_mut().for_each(|lease| lease.is_foreign = true);
         // Members of an earlier epoch have to stay down.
         self.snapshots.clear();
         self.compares_histories = false;

@@ -12,7 +12,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// An undecided change may happen while the members are read. They are then read again, this often at most.
+/// An undecided change or an expiry may happen while the members are read. They are then read again, this often at most.
 const READS: usize = 3;
 
 pub fn says_ok(status: &Value) -> bool {
@@ -48,7 +48,7 @@ impl Life<'_> {
 
     pub fn check(&mut self) -> Checked {
         self.check_processes()?;
-        for _ in 1..if self.model.undecided() > 0 { READS } else { 0 } {
+        for _ in 1..if self.model.undecided() > 0 || self.model.may_expire() { READS } else { 0 } {
             let before = self.model.clone();
             match self.check_members() {
                 Ok(()) => return Ok(()),
@@ -155,7 +155,7 @@ impl Life<'_> {
         }
         for (one, other) in listed.iter().zip(listed.iter().skip(1)) {
             let (first, second) = (&self.confirmed[one], &self.confirmed[other]);
-            if first.state != second.state {
+            if first.state.settled() != second.state.settled() {
                 let [has, lacks] = first.state.difference(&second.state);
                 return fails(format!("m{one} has {has:?} where m{other} has {lacks:?}"));
             }

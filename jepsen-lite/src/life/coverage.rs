@@ -8,6 +8,7 @@ use keyraft_core::domain::{Certification, ManagementChange, PartitionChange, Ser
 use keyraft_protocol::{
     BackupRequest, ClientRequest, EnrollmentPurpose, KeyAdoptionRequest, KeyCopyRequest, KeyManagement,
     KeyRestoreRequest, KmipAuthorityRequest, LockRequest, ManagementRequest, ScrubRequest, SlotRequest,
+    ValueCall,
 };
 
 /// What a life does with an operation.
@@ -62,6 +63,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
         Neutral("every life starts members, and asks each for its status after every step"),
         &["serve", "status"],
     ),
+    (Drawn, &["value txn", "value history", "value purge", "value export", "value import"]),
     (Drawn, &["approval set", "approval reset", "approval list", "approval cancel"]),
     (Neutral("the approvers of a life send its request themselves"), &["approval approve", "approval show"]),
     (CERTIFIES, &["operator set"]),
@@ -82,7 +84,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (USES, &["key csr", "kms-plugin"]),
     (READS, &["key-ring show", "recovery-key list"]),
     (NO_GROUP, &["copy-module"]),
-    (DrawnIfReal, &["key-ring create", "key-ring retire", "key-ring rotate"]),
+    (DrawnIfReal, &["key-ring create", "key-ring retire", "key-ring rotate", "value lock"]),
     (ROUTES, &["member standby", "member activate", "member readmit", "member forget"]),
     (
         ROUTES,
@@ -213,7 +215,7 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
 }
 
 fn of_slot_request(request: &SlotRequest) -> Coverage {
-    use {KeyManagement as K, SlotRequest as R};
+    use {KeyManagement as K, SlotRequest as R, ValueCall as V};
     match request {
         R::Login { .. }
         | R::Create { .. }
@@ -221,7 +223,6 @@ fn of_slot_request(request: &SlotRequest) -> Coverage {
         | R::Destroy { .. }
         | R::Use { .. }
         | R::Wrap { .. }
-        | R::Values(_)
         | R::Manage(K::Destroy(..) | K::ForceDestroy(..) | K::Restore(..)) => Drawn,
         R::Info
         | R::Find { .. }
@@ -232,6 +233,19 @@ fn of_slot_request(request: &SlotRequest) -> Coverage {
         | R::Manage(K::ListProtected(_) | K::ListDeleted(_) | K::ListLocks(_) | K::ListFingerprints(_)) => {
             READS
         }
+        R::Values(call) => match **call {
+            V::Write { .. }
+            | V::Get { .. }
+            | V::List { .. }
+            | V::Changes { .. }
+            | V::Transact(..)
+            | V::Range { .. }
+            | V::Versions { .. }
+            | V::GrantLease(..)
+            | V::RenewLease(_)
+            | V::EndLease(..)
+            | V::AwaitLock { .. } => Drawn,
+        },
         R::Stream { .. } | R::AwaitMembers => DrawnIfReal,
         R::Renew | R::Random { .. } | R::Reseal { .. } => USES,
         R::SetPin { .. } | R::InitPin { .. } | R::InitToken { .. } => OFFICER,

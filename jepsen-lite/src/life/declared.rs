@@ -89,9 +89,9 @@ impl Life<'_> {
     }
 
     /// What a file changes depends on the state, so the model has to know that.
-    fn certain_state(&self) -> Option<State> {
+    pub fn certain_state(&self) -> Option<State> {
         let state = self.model.state().filter(|_| self.model.undecided() == 0)?;
-        self.model.possible().iter().all(|one| one.state == *state).then(|| state.clone())
+        self.model.possible().iter().all(|one| one.state.settled() == state.settled()).then(|| state.clone())
     }
 
     fn apply_file(&mut self, at: usize, text: &str, flag: &str, changes: &[Change]) -> Checked {

@@ -139,12 +139,16 @@ impl Generator {
     }
 
     /// Lets every watch catch up with a last put, because a change between two steps about one watch is rarely drawn.
-    pub fn last_watches(&self, life: &Life<'_>) -> Vec<Step> {
+    /// Then reads the earlier contents, which no check shows.
+    pub fn last_reads(&self, life: &Life<'_>) -> Vec<Step> {
         let Some(at) = life.confirmed.keys().next() else { return Vec::new() };
         let lines = life.watches.keys().zip(self.serial + 1..).flat_map(|(partition, serial)| {
             [format!("put m{at} {partition} y {serial} always"), format!("watch m{at} {partition}")]
         });
-        lines.map(|line| line.parse().expect("is a step")).collect()
+        let values = life.model.state().into_iter().flat_map(|state| state.contents.keys());
+        let histories = values.filter(|place| ["x", "y"].contains(&place.label.as_str()));
+        let histories = histories.map(|place| format!("history m{at} {} {}", place.partition, place.label));
+        lines.chain(histories).map(|line| line.parse().expect("is a step")).collect()
     }
 
     fn pick<T>(&mut self, all: impl IntoIterator<Item = T>) -> Option<T> {

@@ -16,6 +16,7 @@
 //! lists the reason.
 
 // A module uses only those of the groups before it, and of its own group.
+mod contents; // a value with its earlier contents and its lifetime (pure)
 pub mod coverage; // which commands and requests are drawn
 mod model; // the states that the group may be in (pure)
 mod recovery_keys; // the operator's three recovery keys
@@ -41,6 +42,8 @@ mod peers; // new groups, and members that leave or are replaced with a join sec
 mod repair; // does what docs/how-to/recover.md says
 mod ring; // a key ring of the library, with real members only
 mod values; // puts, deletes, reads and watches of values
+
+mod transactions; // transactions, lifetimes, earlier contents, leases and locks of values
 
 mod generator; // draws the next step
 mod operations; // the table of all operations

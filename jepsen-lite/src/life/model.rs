@@ -1,6 +1,6 @@
 //! The states that the group may be in. Pure.
 //!
-//! There is one, until a command is undecided: its change may happen then, later or never. After a rollback of disks,
+//! There is one, until a command is undecided, or a value may expire: that may happen then, later or never. After a rollback of disks,
 //! the group may continue from any earlier state, but no member may lose a change that its present disk has applied.
 
 use super::site::MACHINES;
@@ -94,11 +94,20 @@ impl Model {
         self.undecided.clear();
     }
 
+    /// True if a value may expire at any moment.
+    pub fn may_expire(&self) -> bool {
+        self.possible().iter().any(|version| version.state.expiring().next().is_some())
+    }
+
+    /// Adds what may follow without a further command.
     fn with_undecided(&self, mut versions: Versions) -> Versions {
-        let mut open = Vec::from_iter(versions.iter().filter(|_| !self.undecided.is_empty()).cloned());
+        let mut open = Vec::from_iter(versions.iter().cloned());
         while let Some(version) = open.pop() {
             let missing = self.undecided.iter().filter(|(number, ..)| !version.changes.contains(number));
             let later = missing.filter_map(|(number, change, _)| version.after(*number, change));
+            let by_itself = version.state.next_by_itself().into_iter();
+            let later =
+                later.chain(by_itself.map(|state| Version { state, changes: version.changes.clone() }));
             open.extend(later.filter(|later| versions.insert(later.clone())));
         }
         versions
@@ -203,8 +212,10 @@ impl Model {
 
 #[cfg(test)]
 mod tests {
+    use super::super::contents::Lifetime;
     use super::super::state::{DEFAULT, Key, Place};
     use super::*;
+    use crate::op::Condition::Always;
 
     const NOW: Duration = Duration::ZERO;
 
@@ -237,6 +248,26 @@ mod tests {
             assert_eq!(observe(&mut model, 0, values).is_ok(), is_possible, "{values:?}");
         }
         assert_eq!(model.acknowledged, [1].into());
+    }
+
+    #[test]
+    fn value_with_a_short_lifetime_may_go_once_and_leaves_what_it_has_replaced() {
+        let place = Place { partition: DEFAULT.into(), label: "x".into() };
+        let put =
+            |number| Change::WriteValue { place: place.clone(), content: Some(number), condition: Always };
+        let changes = (1..=12).map(put).chain([Change::PutExpiring(place.clone(), 13, Lifetime::Short)]);
+        let (mut model, mut state) = (new_model(), State::initial().settled());
+        assert_eq!(model.observe(&[(0, &state)], None, NOW), Ok(()));
+        for change in changes {
+            assert!(model.record(&change, Outcome::Done, NOW));
+            state = state.after(&change).expect("is permitted");
+        }
+        let [expired] = &state.next_by_itself()[..] else { panic!("{state:?}") };
+        for (state, is_possible) in [(&state, true), (expired, true), (&state, false)] {
+            assert_eq!(model.observe(&[(0, &state.visible())], None, NOW).is_ok(), is_possible);
+        }
+        let restored = expired.after(&Change::UndeleteValue(place.clone())).expect("is kept");
+        assert_eq!(restored.contents[&place].versions(), Vec::from_iter((4..=12).rev()));
     }
 
     #[test]

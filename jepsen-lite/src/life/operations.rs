@@ -30,7 +30,8 @@ pub enum Topic {
     Declared,
     /// The same in each third simulated life.
     Approvals,
-    /// The same, but only with real members, because the library blocks on real sockets, and simulated tokens take no parts.
+    /// The same, but only with real members, because the library blocks on real sockets, simulated tokens take no parts,
+    /// and `value lock` starts a process.
     Real,
 }
 
@@ -207,6 +208,19 @@ operations! {
             let place = state::Place { partition: s.word(1).into(), label: s.word(2).into() };
             life.change(s.machine(0), &line, &Change::MoveValue(place, s.word(3).into()))
         };
+        4 "transact" [Running, Partition, OneOf(&["put-both", "put-other", "delete-and-put"]), Serial, PUT_IF]
+            |life, s| life.transact(s, s.word(2), s.number(3), s.word(4));
+        3 "put-expiring" [Running, Partition, NAME, Serial, OneOf(&["short", "long"])]
+            |life, s| life.put_expiring(s, s.word(2), s.number(3), s.word(4) == "short");
+        3 "history" [Running, Partition, NAME] |life, s| life.check_history(s, s.word(2));
+        1 "purge-value" [Running, Partition, NAME] |life, s| life.purge_value(s, s.word(2));
+        2 "undelete-value" [Running, Partition, NAME] |life, s| life.undelete_value(s, s.word(2));
+        1 "delete-values" [Running, Partition, OneOf(&["x", "all"])] |life, s| life.delete_values(s, s.word(2));
+        1 "copy-values" [Running, Partition, Partition] |life, s| life.copy_values(s, s.word(2));
+        2 "user-leases" [Running, Partition, Pin, Serial] |life, s| life.take_lease(s, false);
+        2 "user-locks" [Running, Partition, Pin, Serial] |life, s| life.take_lease(s, true);
+        4 "use-lease" [Running, NAME, Serial] |life, s| life.use_lease(s.machine(0), s.word(1), s.number(2));
+        1 "end-lease" [Running] |life, s| life.end_lease(s.machine(0));
         2 "user-gets" [Running, Partition, Pin, NAME] |life, s| life.get_value(s, Some(s.number(2)), s.word(3));
         1 "quota" [Running, Partition, OneOf(&["1", "4", "8", "unlimited", "unlimited"])] |life, s| {
             let line = format!("partition set {} --objects {}", s.word(1), s.word(2));
@@ -238,6 +252,7 @@ operations! {
         2 "leave-and-return" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Membership);
         25 "ring" [Running, OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "use"]), Serial]
             |life, s| life.ring_step(s.machine(0), s.word(1), s.number(2));
+        4 "run-locked" [Running, Partition, Serial] |life, s| life.run_locked(s, s.number(2));
         20 "mac" [Running, Key] |life, s| life.next_mac(s.machine(0), &s.place(1));
     }
 }

@@ -10,6 +10,7 @@ use super::step::Step;
 use super::view::{Values, View};
 use derive_more::Display;
 use keyraft::blocking::KeyRing;
+use keyraft_client::objects::{Contender, LeaseTerm};
 use keyraft_client::stream::Stream;
 use keyraft_core::domain::{
     ApprovalId, ContentKey, FeatureLevel, Generation, ObjectId, PartitionId, Release, Revision,
@@ -112,6 +113,8 @@ pub struct Life<'a> {
     pub unlocked_versions: Vec<ContentKey>,
     /// The watch of each partition that has one.
     pub watches: BTreeMap<String, Watch>,
+    /// The last lease or lock that the user has got.
+    pub lease: Option<Lease>,
     /// The revision that each value had before the last step that tried to write it.
     pub earlier_revisions: BTreeMap<Place, Revision>,
     /// What `status` has to say after this step about values that the last backup lacks.
@@ -190,6 +193,20 @@ pub struct Watch {
     pub precedes_grant: bool,
 }
 
+#[derive(Clone)]
+pub struct Lease {
+    /// What the model calls it.
+    pub number: u32,
+    pub partition: String,
+    /// The number of the PIN with which it was got.
+    pub pin: u32,
+    pub term: LeaseTerm,
+    /// Some if it is that of a lock's entry.
+    pub holder: Option<Contender>,
+    /// True once a new cluster epoch has begun, in which the lock is lost.
+    pub is_foreign: bool,
+}
+
 #[derive(Default)]
 pub struct Ring {
     /// It outlives failovers and restores, and remembers the versions.
@@ -256,6 +273,7 @@ impl<'a> Life<'a> {
             is_interrupted: false,
             unlocked_versions: Vec::new(),
             watches: BTreeMap::new(),
+            lease: None,
             earlier_revisions: BTreeMap::new(),
             has_newer_values: None,
             deleted_keys: Vec::new(),

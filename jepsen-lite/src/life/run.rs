@@ -43,7 +43,7 @@ pub fn live(
                 life.take_step(&step)?;
                 generator.next_about_values(&life).map_or(Ok(()), |step| life.take_step(&step))?;
             }
-            generator.last_watches(&life).iter().try_for_each(|step| life.take_step(step))?;
+            generator.last_reads(&life).iter().try_for_each(|step| life.take_step(step))?;
         }
     }
     life.note(format_args!("the life ends with a repair"));

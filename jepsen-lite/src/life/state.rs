@@ -1,8 +1,10 @@
 //! Which keys exist, with which values, what was put, and who may do what. Pure.
 
+use super::contents::{Content, Lifetime};
 use crate::op::Condition;
 use derive_more::Display;
 use keyraft_core::domain::{ClientRole, PartitionId};
+use keyraft_protocol::lock_of;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const DEFAULT: &str = PartitionId::DEFAULT_NAME;
@@ -56,6 +58,8 @@ pub struct Partition {
     pub pin: Option<u32>,
     /// Its quota of objects.
     pub objects_max: Option<u64>,
+    /// The numbers of its leases and of its locks' entries.
+    pub leases: BTreeSet<u32>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,12 +69,11 @@ pub struct State {
     pub keys: Vec<Key>,
     /// The deleted keys that are kept, sorted.
     pub deleted: Vec<Key>,
-    /// The number that the last put of each name has stored.
-    pub contents: BTreeMap<Place, u32>,
-    /// The names whose contents are protected.
-    pub protected_contents: BTreeSet<Place>,
-    /// The names of the deleted contents that are kept, sorted.
-    pub deleted_contents: Vec<Place>,
+    pub contents: BTreeMap<Place, Content>,
+    /// The deleted values that are kept, sorted.
+    pub deleted_contents: Vec<(Place, Content)>,
+    /// True until the group has the feature level of transactions and earlier contents.
+    pub lacks_transactions: bool,
     pub has_application: bool,
     /// True from a restore until the application is resumed.
     pub is_application_suspended: bool,
@@ -112,6 +115,21 @@ pub enum Change {
         content: Option<u32>,
         condition: Condition,
     },
+    /// A put of a value that expires.
+    PutExpiring(Place, u32, Lifetime),
+    /// A condition on a value that is not written.
+    Require(Place, Condition),
+    /// All of these changes or none. It may delete a value that does not exist.
+    Transact(Vec<Change>),
+    /// Each with a partition, and the number of the lease.
+    GrantLease(String, u32),
+    RenewLease(String, u32),
+    EndLease(String, u32),
+    /// Erases the earlier contents of a value, and the deleted values with its name.
+    PurgeValue(Place),
+    UndeleteValue(Place),
+    /// A listing of the versions of a value that exists.
+    ReadHistory(Place),
     ProtectValue(Place, bool),
     /// To the partition with this name.
     MoveValue(Place, String),
@@ -146,8 +164,11 @@ pub fn version_in(label: &str) -> Option<u32> {
     label.strip_prefix(RING)?.strip_prefix("/v")?.split('-').next()?.parse().ok()
 }
 
-/// A label as the model has it, which is without the random part of a version.
+/// A label as the model has it, which is without the random part of a version or of a lock's entry.
 pub fn predictable(label: String) -> String {
+    if let Some(lock) = lock_of(&label) {
+        return lock.into();
+    }
     version_in(&label).map_or(label, |number| place_of_version(number).label)
 }
 
@@ -155,10 +176,15 @@ pub fn place_of_version(number: u32) -> Place {
     Place { partition: DEFAULT.into(), label: format!("{RING}/v{number}") }
 }
 
+/// The position of the only one of these places that equals this one.
+fn position_of<'a>(places: impl Iterator<Item = &'a Place>, place: &Place) -> Option<usize> {
+    let mut found = places.enumerate().filter(|(_, own)| *own == place);
+    found.next().filter(|_| found.next().is_none()).map(|(at, _)| at)
+}
+
 /// The position of the only key at a place.
 fn find(keys: &[Key], place: &Place) -> Option<usize> {
-    let mut found = (0..keys.len()).filter(|at| keys[*at].place == *place);
-    found.next().filter(|_| found.next().is_none())
+    position_of(keys.iter().map(|key| &key.place), place)
 }
 
 fn require(holds: bool) -> Option<()> {
@@ -166,14 +192,14 @@ fn require(holds: bool) -> Option<()> {
 }
 
 impl State {
-    /// That of a new group.
+    /// That of a new group, which may be one of the previous release.
     pub fn initial() -> Self {
         let default = Partition {
             keeps_deleted: true,
             roles: [(Client::User, ClientRole::Officer)].into(),
             ..Partition::default()
         };
-        Self { partitions: [(DEFAULT.into(), default)].into(), ..Self::default() }
+        Self { partitions: [(DEFAULT.into(), default)].into(), lacks_transactions: true, ..Self::default() }
     }
 
     pub fn values(&self) -> BTreeSet<u32> {
@@ -184,10 +210,57 @@ impl State {
         self.keys.iter().filter(move |key| key.place == *place)
     }
 
-    /// Without what only a later login or restore shows: the PINs, and all of a deleted key but its place.
+    /// The number that each value of a partition contains, by its name.
+    pub fn contents_in(&self, partition: &str) -> BTreeMap<String, u32> {
+        let own = self.contents.iter().filter(|(place, _)| place.partition == partition);
+        own.map(|(place, content)| (place.label.clone(), content.number)).collect()
+    }
+
+    /// The states that can follow without a command: the feature level rises, a value expires, or a partition that keeps
+    /// nothing any more drops its earlier contents.
+    pub fn next_by_itself(&self) -> Vec<Self> {
+        let mut all = Vec::from_iter(
+            self.lacks_transactions.then(|| Self { lacks_transactions: false, ..self.clone() }),
+        );
+        for place in self.expiring() {
+            let mut next = self.clone();
+            all.extend(next.delete_value(place).map(|()| next));
+        }
+        for (name, _) in self.partitions.iter().filter(|(_, partition)| !partition.keeps_deleted) {
+            all.push(self.without_earlier(|place| place.partition == *name));
+        }
+        all
+    }
+
+    /// The values that may expire at any moment.
+    pub fn expiring(&self) -> impl Iterator<Item = &Place> {
+        self.contents.iter().filter(|(_, it)| it.lifetime == Some(Lifetime::Short)).map(|(place, _)| place)
+    }
+
+    fn without_earlier(&self, is_dropped: impl Fn(&Place) -> bool) -> Self {
+        let mut state = self.clone();
+        let deleted = state.deleted_contents.iter_mut().map(|(place, content)| (&*place, content));
+        let all = state.contents.iter_mut().chain(deleted);
+        all.filter(|(place, _)| is_dropped(place)).for_each(|(_, content)| content.earlier.clear());
+        state.deleted_contents.sort();
+        state
+    }
+
+    /// Without the feature level and the earlier contents, which can change at any moment, and decide no other command.
+    pub fn settled(&self) -> Self {
+        Self { lacks_transactions: false, ..self.without_earlier(|_| true) }
+    }
+
+    /// Without what only a later call shows: the PINs, the leases, the earlier contents, and all of a deleted key or value but
+    /// its place.
     pub fn visible(&self) -> Self {
         let mut state = self.clone();
-        state.partitions.values_mut().for_each(|partition| partition.pin = partition.pin.map(|_| 0));
+        for partition in state.partitions.values_mut() {
+            partition.pin = partition.pin.map(|_| 0);
+            partition.leases.clear();
+        }
+        state.contents.values_mut().for_each(|content| *content = content.visible());
+        state.deleted_contents.iter_mut().for_each(|(_, content)| *content = Content::default());
         state
             .deleted
             .iter_mut()
@@ -201,7 +274,6 @@ impl State {
         next.apply(change)?;
         next.keys.sort();
         next.deleted.sort();
-        next.deleted_contents.sort();
         let exceeds_quota = |(name, partition): (&String, &Partition)| {
             partition.objects_max.is_some_and(|max| next.objects_in(name) > max.max(self.objects_in(name)))
         };
@@ -236,6 +308,97 @@ impl State {
 
     fn take_deleted(&mut self, place: &Place) -> Option<Key> {
         Some(self.deleted.remove(find(&self.deleted, place)?))
+    }
+
+    fn delete_value(&mut self, place: &Place) -> Option<()> {
+        let content = self.contents.remove(place).filter(|content| !content.protected)?;
+        let partition = self.partitions.get_mut(&place.partition)?;
+        // The entry of a lock is its own lease, and has the same number.
+        partition.leases.remove(&content.number);
+        let keeps = partition.keeps_deleted;
+        self.deleted_contents.extend(content.kept().filter(|_| keeps).map(|kept| (place.clone(), kept)));
+        self.deleted_contents.sort();
+        Some(())
+    }
+
+    fn put_value(&mut self, place: &Place, mut new: Content) -> Option<()> {
+        let partition = self.partitions.get(&place.partition)?;
+        if let Some(Lifetime::Lease(number)) = new.lifetime {
+            require(partition.leases.contains(&number))?;
+        }
+        if let Some(old) = self.contents.remove(place) {
+            require(!old.protected)?;
+            new.earlier = old.earlier_after_put(partition.keeps_deleted && !self.lacks_transactions);
+        }
+        self.contents.insert(place.clone(), new);
+        Some(())
+    }
+
+    fn apply_to_values(&mut self, change: &Change) -> Option<()> {
+        match change {
+            Change::WriteValue { place, content, condition } => {
+                self.apply_to_values(&Change::Require(place.clone(), *condition))?;
+                match content {
+                    Some(number) => self.put_value(place, Content::new(*number, None))?,
+                    None => self.delete_value(place)?,
+                }
+            }
+            // Within a cluster epoch, each content has one revision. So a step names the content for the current revision, and
+            // a revision only if that was replaced.
+            Change::Require(place, condition) => {
+                require(self.partitions.contains_key(&place.partition))?;
+                require(condition.holds(self.contents.get(place).map(|it| it.number.into()), None))?;
+            }
+            Change::ProtectValue(place, protected) => {
+                let content = self.contents.get_mut(place)?;
+                (content.protected, content.lifetime) = (*protected, content.lifetime.filter(|_| !protected));
+            }
+            Change::MoveValue(from, partition) if from.partition != *partition => {
+                let content = self.contents.remove(from).filter(|content| !content.protected)?;
+                let lifetime = content.lifetime.filter(|it| !matches!(it, Lifetime::Lease(_)));
+                let to = Place { partition: partition.clone(), ..from.clone() };
+                require(self.partitions.contains_key(partition))?;
+                require(self.contents.insert(to, Content::new(content.number, lifetime)).is_none())?;
+            }
+            Change::GetValue(place) | Change::MoveValue(place, _) => {
+                require(self.contents.contains_key(place))?
+            }
+            Change::ReadValues(name) => {
+                require(self.partitions.contains_key(name) && !self.is_guarded(name))?
+            }
+            Change::UndeleteValue(place) => {
+                let at = position_of(self.deleted_contents.iter().map(|(own, _)| own), place)?;
+                let (place, content) = self.deleted_contents.remove(at);
+                require(self.contents.insert(place, content).is_none())?;
+            }
+            _ if self.lacks_transactions => return None,
+            Change::PurgeValue(place) => {
+                let has_deleted = self.deleted_contents.extract_if(.., |(own, _)| own == place).count() > 0;
+                let present = self.contents.get_mut(place);
+                require(present.as_ref().map_or(has_deleted, |content| !content.protected))?;
+                present.into_iter().for_each(|content| content.earlier.clear());
+            }
+            Change::ReadHistory(place) => require(self.contents.contains_key(place))?,
+            Change::PutExpiring(place, number, lifetime) => {
+                self.put_value(place, Content::new(*number, Some(*lifetime)))?;
+            }
+            Change::Transact(changes) => changes.iter().try_for_each(|change| match change {
+                Change::WriteValue { place, content: None, .. } if !self.contents.contains_key(place) => {
+                    Some(())
+                }
+                change => self.apply_to_values(change),
+            })?,
+            Change::GrantLease(name, number) => self.partitions.get_mut(name)?.leases.extend([*number]),
+            Change::RenewLease(name, number) => require(self.partitions.get(name)?.leases.contains(number))?,
+            Change::EndLease(name, number) => {
+                self.partitions.get_mut(name)?.leases.remove(number);
+                let mut leased = self.contents.clone();
+                leased.retain(|_, content| content.lifetime == Some(Lifetime::Lease(*number)));
+                leased.keys().try_for_each(|place| self.delete_value(place))?;
+            }
+            _ => return None,
+        }
+        Some(())
     }
 
     fn apply(&mut self, change: &Change) -> Option<()> {
@@ -278,33 +441,6 @@ impl State {
                 require(key.permits.decrypts || may_change)?;
                 require(key.permits.extractable || matches!(change, Change::DecryptWithCopy(_)))?;
             }
-            Change::WriteValue { place, content, condition } => {
-                let keeps_deleted = self.partitions.get(&place.partition)?.keeps_deleted;
-                let before = self.contents.remove(place);
-                require(content.or(before).is_some() && !self.protected_contents.contains(place))?;
-                // Within a cluster epoch, each content has one revision. So a step names the content for the current revision,
-                // and a revision only if that was replaced.
-                require(condition.holds(before.map(u64::from), None))?;
-                self.contents.extend(content.map(|content| (place.clone(), content)));
-                let is_kept = keeps_deleted && content.is_none();
-                self.deleted_contents.extend(is_kept.then(|| place.clone()));
-            }
-            Change::ProtectValue(place, protected) => {
-                require(self.contents.contains_key(place))?;
-                self.protected_contents.remove(place);
-                self.protected_contents.extend(protected.then(|| place.clone()));
-            }
-            Change::MoveValue(from, partition) => {
-                let content = self.contents.remove(from)?;
-                let to = Place { partition: partition.clone(), ..from.clone() };
-                require(self.partitions.contains_key(partition))?;
-                require(*from == to || !self.protected_contents.contains(from))?;
-                require(self.contents.insert(to, content).is_none())?;
-            }
-            Change::GetValue(place) => require(self.contents.contains_key(place))?,
-            Change::ReadValues(name) => {
-                require(self.partitions.contains_key(name) && !self.is_guarded(name))?
-            }
             Change::SetQuota(name, max) => self.partitions.get_mut(name)?.objects_max = *max,
             Change::CreatePartition(name) => {
                 let keeps_deleted = self.partitions.get(DEFAULT)?.keeps_deleted;
@@ -312,7 +448,8 @@ impl State {
                 require(self.partitions.insert(name.clone(), new).is_none())?;
             }
             Change::DeletePartition(name) => {
-                let mut kept = self.deleted.iter().map(|key| &key.place).chain(&self.deleted_contents);
+                let contents = self.deleted_contents.iter().map(|(place, _)| place);
+                let mut kept = self.deleted.iter().map(|key| &key.place).chain(contents);
                 require(
                     name != DEFAULT
                         && self.objects_in(name) == 0
@@ -366,6 +503,7 @@ impl State {
                     self.apply(change)?;
                 }
             }
+            _ => self.apply_to_values(change)?,
         }
         Some(())
     }
@@ -387,9 +525,9 @@ impl State {
         let deleted = self.deleted.iter().map(|key| format!("deleted key {}", key.place));
         let partitions = self.partitions.iter().map(|(name, partition)| format!("{name}: {partition:?}"));
         keys.chain(deleted)
-            .chain(self.contents.iter().map(|(place, content)| format!("{place} with the content {content}")))
-            .chain(self.protected_contents.iter().map(|place| format!("protected content {place}")))
-            .chain(self.deleted_contents.iter().map(|place| format!("deleted content {place}")))
+            .chain(self.contents.iter().map(|(place, content)| format!("{place} with {content:?}")))
+            .chain(self.deleted_contents.iter().map(|(place, _)| format!("deleted content {place}")))
+            .chain(self.lacks_transactions.then(|| "no transactions".into()))
             .chain(partitions)
             .chain(self.rules.iter().map(|scope| format!("a rule for {scope:?}")))
             .chain(self.has_application.then(|| "the application".into()))
@@ -407,6 +545,7 @@ impl State {
         let partition = match change {
             Change::GetValue(place) => &place.partition,
             _ if self.after(change).as_ref() == Some(self) => return false,
+            Change::Transact(changes) => return changes.iter().any(|change| self.demands_approval(change)),
             Change::SetRule(..) | Change::SuspendApprover(false) => return !self.rules.is_empty(),
             Change::Delete { place, .. }
             | Change::Purge(place)
@@ -415,8 +554,13 @@ impl State {
             | Change::Lock(place)
             | Change::Restrict(place)
             | Change::ProtectValue(place, false)
+            | Change::PurgeValue(place)
             | Change::MoveValue(place, _) => &place.partition,
-            Change::WriteValue { place, .. } if self.contents.contains_key(place) => &place.partition,
+            Change::WriteValue { place, .. } | Change::PutExpiring(place, ..)
+                if self.contents.contains_key(place) =>
+            {
+                &place.partition
+            }
             Change::DeletePartition(name) | Change::KeepDeleted(name, false) => name,
             Change::SetPin(name, _) if self.partitions.get(name).is_some_and(|it| it.pin.is_some()) => name,
             Change::SetRole(name, client, role)

@@ -3,7 +3,7 @@
 use super::model::Versions;
 use super::operator::{Check, Checked, Life, Watch, Write};
 use super::site::block_on;
-use super::state::{Change, Place};
+use super::state::{Change, Place, predictable};
 use super::step::Step;
 use super::view::{content_of, pin};
 use crate::op::{Call, Condition, Ending, Op};
@@ -16,40 +16,37 @@ use keyraft_node::member_client::{Objects, Requests};
 use keyraft_protocol::{
     ApiError, Consistency, InvalidValue, SecretBytes, SlotRequest, ValueCall, ValueCondition, typed,
 };
-use std::collections::BTreeMap;
+use serde_json::Value;
 use std::time::Duration;
 
 /// Who makes a call, and where.
 #[derive(Clone, Copy)]
-struct Caller<'a> {
-    at: usize,
-    partition: &'a str,
+pub struct Caller<'a> {
+    pub at: usize,
+    pub partition: &'a str,
     /// The number of the user's PIN. None for an operator.
-    pin: Option<u32>,
+    pub pin: Option<u32>,
 }
 
 impl<'a> Caller<'a> {
     /// For a step that begins with a machine and a partition.
-    fn of(step: &'a Step, pin: Option<u32>) -> Self {
+    pub fn of(step: &'a Step, pin: Option<u32>) -> Self {
         Self { at: step.machine(0), partition: step.word(1), pin }
     }
 
-    fn place(self, name: &str) -> Place {
+    pub fn place(self, name: &str) -> Place {
         Place { partition: self.partition.into(), label: name.into() }
     }
 }
 
-fn contents_in(versions: Versions, partition: &str) -> Vec<BTreeMap<String, u32>> {
-    let of_partition =
-        |(place, content): (Place, u32)| (place.partition == partition).then_some((place.label, content));
-    versions
-        .into_iter()
-        .map(|one| one.state.contents.into_iter().filter_map(of_partition).collect())
-        .collect()
+/// The content in the output of `value get`.
+pub fn shown_content(output: &Value) -> Checked<u32> {
+    let data = data_encoding::BASE64.decode(output["data"].as_str().unwrap_or_default().as_bytes());
+    Ok(content_of(&SecretBytes(data.or_else(|error| Check::Effects.fails(error))?.into())))
 }
 
 impl Life<'_> {
-    fn call<T: std::fmt::Debug>(
+    pub fn call<T: std::fmt::Debug>(
         &mut self,
         caller: Caller<'_>,
         call: impl AsyncFnOnce(Objects<'_>) -> Result<T, ValueError>,
@@ -65,18 +62,15 @@ impl Life<'_> {
         Ok(result.map_err(ApiError::from)?)
     }
 
-    /// [`Life::change_by`] for a call that has to succeed only at a member with a confirmed state.
-    fn value_change(
-        &mut self,
-        at: usize,
-        change: &Change,
-        execute: impl FnOnce(&mut Self) -> Result<(), CommandError>,
-    ) -> Checked {
-        self.change_by(at, change, self.confirmed.contains_key(&at), execute).map(drop)
+    /// [`Life::change`] for a command that has to succeed only at a member with a confirmed state. Returns its output.
+    pub fn value_command(&mut self, at: usize, change: &Change, line: &str) -> Checked<Option<Value>> {
+        let (is_due, mut output) = (self.confirmed.contains_key(&at), None);
+        self.change_by(at, change, is_due, |life| life.command(at, line).map(|done| output = Some(done)))?;
+        Ok(output)
     }
 
     /// Makes a call that needs a quorum, and compares its outcome with the model's. None if it has failed.
-    fn predicted_call<T: std::fmt::Debug>(
+    pub fn predicted_call<T: std::fmt::Debug>(
         &mut self,
         caller: Caller<'_>,
         change: Change,
@@ -88,19 +82,19 @@ impl Life<'_> {
             Some(pin) => Change::AsUser { partition: caller.partition.into(), pin, change: change.into() },
             None => change,
         };
-        let mut answer = None;
-        self.value_change(caller.at, &change, |life| {
+        let (is_due, mut answer) = (self.confirmed.contains_key(&caller.at), None);
+        self.change_by(caller.at, &change, is_due, |life| {
             life.call(caller, call).map(|done| answer = Some(done))
         })?;
         Ok(answer)
     }
 
     /// The condition with this name, for the model and for the member. None if the life knows no such revision.
-    fn condition(&mut self, at: usize, place: &Place, name: &str) -> Option<[Condition; 2]> {
+    pub fn condition(&mut self, at: usize, place: &Place, name: &str) -> Option<[Condition; 2]> {
         // After a rollback, a revision can stand for two contents.
         let view = self.confirmed.get(&at).filter(|_| !self.model.may_have_forked);
         let current =
-            view.and_then(|view| Some((*view.revisions.get(place)?, *view.state.contents.get(place)?)));
+            view.and_then(|view| Some((*view.revisions.get(place)?, view.state.contents.get(place)?.number)));
         let is_known = view.is_some();
         let earlier = match current {
             Some((revision, _)) => self.earlier_revisions.insert(place.clone(), revision),
@@ -130,8 +124,7 @@ impl Life<'_> {
         let caller = Caller::of(step, pin);
         let place = caller.place(name);
         let Some([condition, sent]) = self.condition(caller.at, &place, condition) else { return Ok(()) };
-        self.values.has_contents = true;
-        self.values.approvers.contents.get_mut().clear();
+        self.begin_write();
         let change = Change::WriteValue { place: place.clone(), content, condition };
         let written = match pin {
             Some(_) => {
@@ -143,23 +136,33 @@ impl Life<'_> {
                 self.predicted_call(caller, change, write)?
             }
             None => {
-                let (line, mut revision) = (self.write_command(&place, content, sent), None);
-                self.value_change(caller.at, &change, |life| {
-                    life.command(caller.at, &line).map(|output| revision = output["revision"].as_u64())
-                })?;
-                revision.map(Revision)
+                let line = self.write_command(&place, content, sent);
+                self.value_command(caller.at, &change, &line)?
+                    .and_then(|it| it["revision"].as_u64())
+                    .map(Revision)
             }
         };
         if let Some(revision) = written {
-            self.count("values written");
-            self.has_newer_values = content.map(|_| true);
-            if let Some(watch) = self.watches.get_mut(caller.partition) {
-                watch.due.push((revision, name.into(), content));
-            }
+            self.note_write(caller.partition, (revision, name.into(), content));
         } else if matches!(condition, Condition::Revision(_)) {
             self.count("earlier revisions refused");
         }
         Ok(())
+    }
+
+    /// Has to precede every call that may write a value.
+    pub fn begin_write(&mut self) {
+        self.values.has_contents = true;
+        self.values.approvers.contents.get_mut().clear();
+    }
+
+    /// An acknowledged write, which `status` and the partition's watch have to show.
+    pub fn note_write(&mut self, partition: &str, write: Write) {
+        self.count("values written");
+        self.has_newer_values = write.2.map(|_| true);
+        if let Some(watch) = self.watches.get_mut(partition) {
+            watch.due.push(write);
+        }
     }
 
     /// A put of one byte more than the limit. It is sent without the client's own check, so the member has to refuse it.
@@ -181,7 +184,7 @@ impl Life<'_> {
         Ok(())
     }
 
-    fn write_command(&mut self, place: &Place, content: Option<u32>, condition: Condition) -> String {
+    pub fn write_command(&mut self, place: &Place, content: Option<u32>, condition: Condition) -> String {
         let verb = content.map_or("delete".into(), |number| {
             let file = self.new_file();
             self.write(&file, number.to_string().as_bytes());
@@ -217,14 +220,11 @@ impl Life<'_> {
     }
 
     fn get_approved_value(&mut self, at: usize, place: &Place) -> Checked {
-        let (line, mut data) = (format!("value get {} --partition {}", place.label, place.partition), None);
-        self.value_change(at, &Change::GetValue(place.clone()), |life| {
-            life.command(at, &line).map(|output| data = output["data"].as_str().map(String::from))
-        })?;
-        let Some(data) = data else { return Ok(()) };
-        let data =
-            data_encoding::BASE64.decode(data.as_bytes()).or_else(|error| Check::Effects.fails(error))?;
-        self.check_read(place, Some(content_of(&SecretBytes(data.into()))), self.model.possible())
+        let line = format!("value get {} --partition {}", place.label, place.partition);
+        let Some(output) = self.value_command(at, &Change::GetValue(place.clone()), &line)? else {
+            return Ok(());
+        };
+        self.check_read(place, Some(shown_content(&output)?), self.model.possible())
     }
 
     /// A local get, which needs no quorum, and must not lack what the member is known to have applied.
@@ -255,7 +255,8 @@ impl Life<'_> {
 
     fn check_read(&mut self, place: &Place, content: Option<u32>, versions: Versions) -> Checked {
         self.count("values read");
-        match versions.iter().any(|version| version.state.contents.get(place).copied() == content) {
+        match versions.iter().any(|version| version.state.contents.get(place).map(|it| it.number) == content)
+        {
             true => Ok(()),
             false => Check::Effects.fails(format!("a get of {place} gives {content:?}")),
         }
@@ -298,7 +299,11 @@ impl Life<'_> {
             match (answer, self.watches.remove(caller.partition)) {
                 (Some(Ok(page)), Some(watch)) if !watch.is_foreign => {
                     let writes = page.changes.into_iter().map(|change| {
-                        (change.revision, change.name, change.value.map(|value| content_of(&value.data)))
+                        (
+                            change.revision,
+                            predictable(change.name),
+                            change.value.map(|value| content_of(&value.data)),
+                        )
                     });
                     return self.follow(
                         caller.partition,
@@ -330,7 +335,8 @@ impl Life<'_> {
             Ok((objects.partition(), objects.list_values("", None, true, Consistency::Linearizable).await?))
         };
         let Some((partition, page)) = self.predicted_call(caller, read, list)? else { return Ok(()) };
-        let rows = page.values.into_iter().filter_map(|row| Some((row.name, content_of(&row.data?))));
+        let rows =
+            page.values.into_iter().filter_map(|row| Some((predictable(row.name), content_of(&row.data?))));
         let (revision, contents) = (page.revision, rows.collect());
         let since = self.site.now();
         let watch = Watch {
@@ -359,17 +365,18 @@ impl Life<'_> {
         if let Some(missed) = watch.due.drain(..).find(|write| !writes.contains(write)) {
             return fails(&format!("without {missed:?}"));
         }
+        let is_ordered = writes.is_sorted_by(|one, next| (one.0, &one.1) < (next.0, &next.1));
         for (revision, name, content) in &writes {
             let before = match content {
                 Some(content) => watch.contents.insert(name.clone(), *content),
                 None => watch.contents.remove(name),
             };
-            if before == *content || *revision <= std::mem::replace(&mut watch.revision, *revision) {
+            if before == *content || *revision <= watch.revision || !is_ordered {
                 return fails("which is repeated or out of order");
             }
             self.count("changes watched");
         }
-        if !contents_in(self.model.possible(), partition).contains(&watch.contents) {
+        if self.model.possible().iter().all(|one| one.state.contents_in(partition) != watch.contents) {
             return fails(&format!("and then has {:?}", watch.contents));
         }
         self.watches.insert(partition.into(), Watch { revision: reached, since: self.site.now(), ..watch });

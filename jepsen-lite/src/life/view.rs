@@ -1,6 +1,7 @@
 //! Reads the state of one member: its keys by using them, its values, and the user's roles by trying them.
 
 use super::approvers::Approvers;
+use super::contents::{Content, Lifetime};
 use super::state::{Client, Key, Partition, Permissions, Place, State, predictable, version_in};
 use crate::observations::{BLOCK, encrypt};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, UnboundCipherKey};
@@ -8,8 +9,8 @@ use cryptoki_sys::{CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED, CKR_USER_NO
 use futures::future::try_join_all;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{
-    AttributeType, AttributeValue, Attributes, ClientId, ClientRole, MemberId, Name, ObjectClass, ObjectId,
-    PartitionId, Principal, RequestId, Resource, Revision, RuleScope,
+    AttributeType, AttributeValue, Attributes, ClientId, ClientRole, Expiry, Feature, MemberId, Name,
+    ObjectClass, ObjectId, PartitionId, Principal, RequestId, Resource, Revision, RuleScope,
 };
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{
@@ -20,7 +21,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of a value that no step has created.
-const UNKNOWN: u32 = u32::MAX;
+pub const UNKNOWN: u32 = u32::MAX;
 
 /// Recognizes the values of keys by what they make of [`BLOCK`].
 #[derive(Default)]
@@ -87,8 +88,7 @@ struct PartitionView {
     partition: Partition,
     keys: Vec<(ObjectId, Key)>,
     deleted: Vec<Key>,
-    /// Each with whether it is protected.
-    contents: Vec<(Place, u32, Revision, bool)>,
+    contents: Vec<(Place, Content, Revision)>,
     deleted_contents: Vec<Place>,
 }
 
@@ -113,7 +113,8 @@ pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiErro
     let (rows, clients) =
         futures::try_join!(member.request(typed::partitions()), member.request(typed::clients()))?;
     let has_application = clients.iter().any(|row| is_application(&Principal::of_application(&row.name)));
-    let mut state = State { has_application, ..State::default() };
+    let lacks_transactions = !status.supports(Feature::Transactions);
+    let mut state = State { has_application, lacks_transactions, ..State::default() };
     state.is_application_suspended = status.suspended_clients.iter().any(is_application);
     let mut machine_clients = MachineClients::new();
     if clients.len() > usize::from(has_application) {
@@ -141,9 +142,8 @@ pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiErro
         handles.extend(keys.iter().map(|(object, key)| (*object, key.value)));
         state.keys.extend(keys.into_iter().map(|(_, key)| key));
         state.deleted.extend(deleted);
-        state.deleted_contents.extend(deleted_contents);
-        for (place, content, revision, is_protected) in contents {
-            state.protected_contents.extend(is_protected.then(|| place.clone()));
+        state.deleted_contents.extend(deleted_contents.into_iter().map(|place| (place, Content::default())));
+        for (place, content, revision) in contents {
             revisions.insert(place.clone(), revision);
             state.contents.insert(place, content);
         }
@@ -210,10 +210,16 @@ async fn read_partition(
         roles: roles.collect(),
         pin: row.user_pin.then_some(0),
         objects_max: row.quotas.get(&Resource::Objects).copied(),
+        leases: BTreeSet::new(),
     };
     let contents = stored.into_iter().map(|value| {
-        let content = value.data.as_ref().map_or(UNKNOWN, content_of);
-        (place(value.name), content, value.revision, protected.contains(&value.object))
+        let lifetime = value.details.filter(|it| it.expiry != Expiry::Never).map(|_| Lifetime::Long);
+        let content = Content::new(value.data.as_ref().map_or(UNKNOWN, content_of), lifetime);
+        (
+            place(value.name),
+            Content { protected: protected.contains(&value.object), ..content },
+            value.revision,
+        )
     });
     Ok(PartitionView {
         partition,

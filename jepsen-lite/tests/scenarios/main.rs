@@ -11,6 +11,7 @@ mod formation; // peers that form their group
 mod grants; // grants, moves and protection in partitions
 mod isolation; // members without a quorum, and leases
 mod keys; // kept keys, and key pairs
+mod leases; // transactions, pages, lifetimes and locks of values
 mod login; // PINs and tickets
 mod members; // joins and removals
 mod regressions; // defects that were found once

@@ -33,7 +33,7 @@ fn put_if(
     at!(group, member, |objects| objects.put_value(name, secret(text), condition))
 }
 
-fn put(group: &mut Group, name: &'static str, text: &'static str) -> Revision {
+pub fn put(group: &mut Group, name: &'static str, text: &'static str) -> Revision {
     put_if(group, 0, name, text, Always).expect("is stored")
 }
 
@@ -50,7 +50,7 @@ fn refusal<T>(code: u64) -> Result<T, FailureKind> {
     Err(FailureKind::Pkcs11 { code })
 }
 
-fn read(
+pub fn read(
     group: &mut Group,
     member: usize,
     name: &'static str,
@@ -80,7 +80,7 @@ fn changes(
 
 /// All changes after a revision, with each page from the next member.
 #[track_caller]
-fn watch(group: &mut Group, prefix: &'static str, after: Revision) -> Vec<ValueChange> {
+pub fn watch(group: &mut Group, prefix: &'static str, after: Revision) -> Vec<ValueChange> {
     let (mut all, mut position) = (Vec::new(), Position::from(after));
     for member in group.running().into_iter().cycle().take(5) {
         let page = changes(group, member, prefix, position).expect("are kept");
@@ -90,7 +90,7 @@ fn watch(group: &mut Group, prefix: &'static str, after: Revision) -> Vec<ValueC
     all
 }
 
-fn shown(changes: &[ValueChange]) -> Vec<String> {
+pub fn shown(changes: &[ValueChange]) -> Vec<String> {
     let text = |change: &ValueChange| change.value.as_ref().map_or("deleted".into(), text_of);
     changes.iter().map(|change| format!("{} {}", change.name, text(change))).collect()
 }
@@ -111,7 +111,7 @@ fn object_of(group: &mut Group, name: &'static str) -> ObjectId {
 }
 
 /// Restarts members from a checkpoint, so that they have no history.
-fn restart_without_history(group: &mut Group, members: &[usize]) {
+pub fn restart_without_history(group: &mut Group, members: &[usize]) {
     members.iter().for_each(|member| group.act(*member, Action::Compact));
     group.advance(KEPT_CHECK_INTERVAL);
     members.iter().for_each(|member| group.kill(*member));
