@@ -102,7 +102,8 @@ impl DataBefore {
             if new == old {
                 continue;
             }
-            if state.follows(Rule::Revisions) && new.is_some() {
+            // A lock does not make a backup due.
+            if state.follows(Rule::Revisions) && new.is_some_and(|new| new.expiry == Expiry::Never) {
                 state.revisions.last_write = state.applied;
             }
             if state.follows(Rule::Revisions) && self.kind != Kind::ValueWrite {

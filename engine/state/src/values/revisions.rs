@@ -27,7 +27,7 @@ pub struct Revisions {
     written: OrdMap<u16, LogIndex>,
     #[serde(deserialize_with = "shared::map")]
     marks: OrdMap<PartitionId, Marks>,
-    /// The last entry that has written a data object of any partition.
+    /// The last entry that has written a data object that does not expire, in any partition.
     pub(crate) last_write: LogIndex,
 }
 
