@@ -199,6 +199,12 @@ impl KeyCopies {
                 "object {object} has CKA_COPYABLE=false, so it stays in this group"
             )));
         }
+        if self.cx.state.read(|state| state.leases().expiry_of(object)) != keyraft_core::domain::Expiry::Never
+        {
+            return Err(refuse_copy(format!(
+                "object {object} is a value that expires, and its copy would be permanent"
+            )));
+        }
         Ok((name.generation, content))
     }
 

@@ -187,7 +187,7 @@ events! {
     DiskUnhealthy = "1506";
     /// Purged objects or earlier versions of keys are still in this member's files.
     ErasurePostponed = "1507";
-    /// A full disk has refused a change, so the earlier contents of values were dropped.
+    /// A full disk has refused a change, so the earlier contents of a partition's values were dropped.
     EarlierContentsDropped = "1508";
     /// This member has verified all its envelopes, and the copies in its token.
     ScrubFinished = "1560";

@@ -46,6 +46,8 @@ use crate::formation::Formation;
 use crate::raft::{AppliedState, Consensus, ConsensusError};
 use crate::transport::{Peers, random_bytes};
 
+/// Fewer earlier contents than this are not what has filled a disk.
+const DROPPED_CONTENTS_MIN_BYTES: u64 = 1 << 20;
 /// How long members may take to free the space of dropped envelopes, and to report that.
 const FREE_SPACE_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
 
@@ -163,28 +165,42 @@ impl Context {
     }
 
     pub async fn propose(&self, command: Command) -> ApiResult<CommandResult> {
+        let is_by_caller = matches!(command, Command::ChangeObjects { .. });
         match self.consensus.propose(command).await {
             Ok((_, result)) => Ok(result),
             Err(ConsensusError::DiskFull { members, is_temporary }) => {
-                let is_temporary = is_temporary || Box::pin(self.drop_earlier_contents()).await;
+                let is_temporary =
+                    is_temporary || is_by_caller && Box::pin(self.drop_earlier_contents()).await;
                 Err(consensus_failure(&ConsensusError::DiskFull { members, is_temporary }))
             }
             Err(error) => Err(consensus_failure(&error)),
         }
     }
 
-    /// The earlier contents of values never make a change fail. True while members may be freeing their space.
+    /// The earlier contents of values give way to a change, one partition at a time. True while members may be freeing
+    /// their space.
     async fn drop_earlier_contents(&self) -> bool {
-        if self.state.read(|state| state.earlier().total().objects > 0) {
-            *self.frees_space_until.lock() = Some(self.clock.now() + FREE_SPACE_WAIT);
-            if self.consensus.propose(Command::DropEarlierContents).await.is_ok() {
-                warn!(
-                    code = Event::EarlierContentsDropped.code(),
-                    "the earlier contents of all values were dropped, because a full disk has refused a change"
-                );
+        let now = self.clock.now();
+        let largest = self.state.read(|state| {
+            let is_worth_it = state.earlier().total().bytes >= DROPPED_CONTENTS_MIN_BYTES;
+            state.earlier().largest(|used| used.bytes).filter(|_| is_worth_it)
+        });
+        let partition = {
+            let mut until = self.frees_space_until.lock();
+            if until.is_some_and(|until| now < until) {
+                return true;
             }
+            let Some(partition) = largest else { return false };
+            *until = Some(now + FREE_SPACE_WAIT);
+            partition
+        };
+        if self.consensus.propose(Command::DropEarlierContents(partition)).await.is_ok() {
+            warn!(
+                code = Event::EarlierContentsDropped.code(), %partition,
+                "the earlier contents of a partition's values were dropped, because a full disk has refused a change"
+            );
         }
-        self.frees_space_until.lock().is_some_and(|until| self.clock.now() < until)
+        true
     }
 
     pub fn members(&self) -> Vec<MemberId> {

@@ -416,8 +416,15 @@ impl Rotation {
                         batch.push((ContentKey { generation, ..old }, envelope));
                     }
                     Err(failure) => {
-                        let is_kept = self.cx.state.read(|state| state.deleted().kept(old.object).is_some());
-                        let hint = if is_kept { ". It is deleted: 'keyraft key purge' drops it" } else { "" };
+                        let hint = self.cx.state.read(|state| match state.earlier().value_of(old) {
+                            Some(_) => {
+                                ". It is an earlier content of a value: 'keyraft value purge' drops it"
+                            }
+                            None if state.deleted().kept(old.object).is_some() => {
+                                ". It is deleted: 'keyraft key purge' drops it"
+                            }
+                            None => "",
+                        });
                         let text =
                             format!("no member in sync could rewrap object {}: {failure}{hint}", old.object);
                         result = Err(ApiError { message: text, ..failure });

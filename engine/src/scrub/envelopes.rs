@@ -75,7 +75,13 @@ impl Scrubber {
                 Ok(Some(content))
             }
             Err(obstacle) => {
-                self.note_unrepaired(part, problem, ledger::advice_for_envelope(&obstacle), round);
+                let advice = match self.cx.state.read(|state| state.earlier().value_of(name)) {
+                    Some(value) => format!(
+                        "It is only an earlier content of the value {value}: 'keyraft value purge' erases those"
+                    ),
+                    None => ledger::advice_for_envelope(&obstacle),
+                };
+                self.note_unrepaired(part, problem, advice, round);
                 Ok(None)
             }
         }

@@ -315,10 +315,13 @@ impl Scrubber {
         let pinned = self.cx.consensus.pin_applied();
         let key = pinned.state.object(object).filter(|row| row.class.is_resident()).map(|row| row.content);
         let (mut content, mut is_intact) = (None, true);
-        for name in Vec::from_iter(pinned.state.contents_of(object)) {
-            let verified = self.verify_envelope(name, round).await?;
-            is_intact &= verified.is_some();
-            content = verified.filter(|_| Some(name) == key);
+        // The present content comes first. They share one finding, which a later repair must not clear.
+        for name in Vec::from_iter(pinned.state.contents_of(object)).into_iter().rev() {
+            let Some(verified) = self.verify_envelope(name, round).await? else {
+                is_intact = false;
+                break;
+            };
+            content = content.or((Some(name) == key).then_some(verified));
         }
         if is_intact {
             self.ledger.lock().clear(DamagedPart::Envelope(object));

@@ -114,7 +114,7 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
             Ok(state.renew_lease(&author, lease))
         }
         Command::ExpireLeases(at, due) => Ok(state.expire_leases(at, &due)),
-        Command::DropEarlierContents => Ok(state.drop_earlier_contents()),
+        Command::DropEarlierContents(partition) => Ok(state.drop_earlier_contents(partition)),
         Command::SetOption(option) => state.set_option(index, option),
         // A group without partitions has no old PINs, so its entry never means one.
         Command::ChangePin {

@@ -41,7 +41,7 @@ fn list(path: &Path) -> Result<Listing, Box<dyn Error>> {
         let place = Place { partition: object.partition.to_string(), label };
         if object.content.record.class == ObjectClass::Data {
             let content = content_of(&SecretBytes(object.content.record.bytes(A::VALUE).to_vec().into()));
-            return contents.extend((!object.deleted).then_some((place, content)));
+            return contents.extend((!object.deleted && !object.expires).then_some((place, content)));
         }
         let [decrypts, extractable] =
             [A::DECRYPT, A::EXTRACTABLE].map(|flag| object.content.record.flag(flag));

@@ -55,7 +55,7 @@ pub enum PartitionCommand {
 #[derive(Debug, Args)]
 pub struct PartitionOptions {
     /// How long keys that are deleted from now on can be restored, such as 30d, or 'off'. A new partition starts with
-    /// the setting of the partition 'default'
+    /// the setting of the partition 'default'. It also applies to all earlier contents of values, at once
     #[arg(long, value_name = "DURATION", value_parser = parse_keep_deleted)]
     pub keep_deleted: Option<u64>,
     /// Maximum number of token objects in the partition, or 'unlimited'. A key pair is two objects

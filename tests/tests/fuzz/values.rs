@@ -140,7 +140,7 @@ pub fn commands() -> [Command; 3] {
     [
         Command::RenewLease(Author::operator(PartitionId::DEFAULT), LEASE),
         Command::ExpireLeases(UnixMillis(9), vec![(LEASE, LogIndex(9))]),
-        Command::DropEarlierContents,
+        Command::DropEarlierContents(PartitionId::DEFAULT),
     ]
 }
 

@@ -4,7 +4,7 @@ use keyraft_core::domain::ObjectClass;
 use keyraft_core::limits::{CHECKPOINT_LOG_BYTES, CHECKPOINT_LOG_MIN_BYTES, DISK_FULL_BYTES};
 use keyraft_state::store::DiskUse;
 use keyraft_state::{
-    Command, NewObject, ObjectChange, RotationChange, State, ValueAction, ValueStep, ValueWrite,
+    Command, LeaseChange, NewObject, ObjectChange, RotationChange, State, ValueAction, ValueStep, ValueWrite,
 };
 
 /// What a revocation adds to an object, with a short reason.
@@ -32,7 +32,7 @@ pub(super) fn growth_of(command: &Command, state: &State) -> Growth {
                 action: ValueAction::Delete(..) | ValueAction::Nothing(_),
                 ..
             })
-            | ObjectChange::Lease(_) => Growth::Slight,
+            | ObjectChange::Lease(LeaseChange::End(..)) => Growth::Slight,
             ObjectChange::Transact(all) if !all.writes().any(|step| matches!(step, ValueStep::Put(..))) => {
                 Growth::Slight
             }

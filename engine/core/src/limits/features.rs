@@ -309,10 +309,12 @@ pub const TRANSACTION_STEPS_MAX: usize = 128;
 pub const TRANSACTION_MAX_BYTES: usize = 512 * 1024;
 /// The contents that a value keeps, with its present one.
 pub const VALUE_VERSIONS_MAX: usize = 10;
-/// The lifetime of a value, or the time from a renewal of a lease to its end.
+/// The lifetime of a value or a lock.
 pub const VALUE_LIFE: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(3650 * 24 * 3600);
-/// The leases of one client, apart from lifetimes and locks.
+/// The time from a renewal of a lease to its end. Nobody can find a lease without values, so it must end soon by itself.
+pub const VALUE_LEASE_LIFE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// The leases of one client in one partition, apart from lifetimes and locks.
 pub const VALUE_LEASES_EACH_MAX: usize = 10_000;
 /// The values that belong to one lease. One entry deletes them.
 pub const LEASED_VALUES_MAX: usize = 1000;

@@ -14,7 +14,7 @@ use crate::objects::call::{setting, usage};
 use crate::{CallInfo, CallRoute, Change, GuardedCall, SecretBytes};
 use keyraft_core::domain::Feature::{self, Base, Transactions};
 use keyraft_core::domain::{Revision, ValueLeaseId};
-use keyraft_core::limits::{VALUE_NAME_MAX_BYTES, VALUE_WAIT_MAX};
+use keyraft_core::limits::{VALUE_LEASE_LIFE_MAX, VALUE_NAME_MAX_BYTES, VALUE_WAIT_MAX};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -252,7 +252,10 @@ impl ValueCall {
             Self::Range { names: NameRange::Between(start, end), after, .. } => {
                 bounds(start, end.as_deref(), after)
             }
-            Self::GrantLease(_, life_ms) => check_life(Duration::from_millis(*life_ms)).map(drop),
+            Self::GrantLease(_, life_ms) => match Duration::from_millis(*life_ms) {
+                life if life > VALUE_LEASE_LIFE_MAX => Err(InvalidValue::Life(life)),
+                life => check_life(life).map(drop),
+            },
             Self::RenewLease(_) | Self::EndLease(..) => Ok(()),
         }
     }

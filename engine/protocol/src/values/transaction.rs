@@ -87,7 +87,9 @@ pub enum InvalidValue {
     TransactionTooLarge(usize),
     #[error("the transaction writes the value {0:?} twice: keep only the write that is to hold")]
     WrittenTwice(String),
-    #[error("a lifetime of {0:?} is out of range: it is at least one second, and at most 3650 days")]
+    #[error(
+        "a lifetime of {0:?} is out of range: it is at least one second, and at most 3650 days, or one day for a lease"
+    )]
     Life(Duration),
     #[error("the limit of a page is at least 1")]
     NoLimit,

@@ -14,7 +14,7 @@ use keyraft_custody::ceremony::{AnswerError, envelope_key};
 use keyraft_custody::envelope::EnvelopeError;
 use keyraft_custody::key_restore::{RestoredObjects, TO_CREATE, TO_FIND};
 use keyraft_protocol::RestoreTarget;
-use keyraft_state::{DataObject, Phase, State};
+use keyraft_state::{Phase, State};
 use keyraft_token::{StoredSmk, Token, TokenError, TransferMode, fingerprint_without_token};
 use std::collections::BTreeMap;
 
@@ -28,6 +28,8 @@ pub struct BackupObject {
     pub protected: bool,
     /// True if it was deleted, and still kept.
     pub deleted: bool,
+    /// True for a value with a lifetime or a lease.
+    pub expires: bool,
     /// Its attributes, and its wrapped key.
     pub content: EnvelopeContent,
 }
@@ -76,13 +78,11 @@ impl VerifiedBackup {
         &self.reader.checkpoint().state
     }
 
-    /// Reads the file again, and passes each object to `visit`. Blocks. It leaves out what only a restore of the whole
-    /// group brings back: earlier contents, and values that expire, which would become permanent.
+    /// Reads the file again, and passes each object to `visit`. It leaves out the earlier contents of values. Blocks.
     pub fn for_each_object(&mut self, mut visit: impl FnMut(BackupObject)) -> Result<(), BackupError> {
         let state = self.state().clone();
         self.reader.read_objects(&self.keys, |name, _, content| {
-            let expires = |value: DataObject| value.content == name && value.expiry != Expiry::Never;
-            if state.earlier().contains(name) || state.data_object(name.object).is_some_and(expires) {
+            if state.earlier().value_of(name).is_some() {
                 return Ok(());
             }
             let at = state.partitions().placement(name.object);
@@ -101,6 +101,7 @@ impl VerifiedBackup {
                     .clone(),
                 protected,
                 deleted: state.object(name.object).is_none_or(|row| matches!(row.phase, Phase::Deleting(_))),
+                expires: state.data_object(name.object).is_some_and(|value| value.expiry != Expiry::Never),
                 content: content.clone(),
             });
             Ok(())

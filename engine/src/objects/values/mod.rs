@@ -104,7 +104,7 @@ pub(crate) struct Values {
 
 impl Values {
     /// The objects that an operator's call would read, replace or delete now, for each of its names or its lease's values.
-    /// Empty if a condition fails.
+    /// Empty if the condition of a single write fails.
     pub async fn affected_objects(
         &self,
         partition: PartitionId,
@@ -112,18 +112,19 @@ impl Values {
     ) -> ApiResult<Vec<Option<ObjectId>>> {
         self.read_view(partition, |view, live| {
             let (state, value) = (&live.state, |holders: &[Holder]| holders.first().map(Holder::id));
-            let written = |transaction: &Transaction| {
+            let written = |transaction: &Transaction, may_fail: bool| {
                 let found = Found::of(&view.index, partition, transaction);
-                match found.unmet(state, transaction) {
+                match found.unmet(state, transaction).filter(|_| may_fail) {
                     None => found.written.iter().map(|holders| value(holders)).collect(),
                     Some(_) => Vec::new(),
                 }
             };
             match call {
                 ValueCall::Write { name, data, condition, .. } => {
-                    written(&single(name, data.as_ref(), *condition))
+                    written(&single(name, data.as_ref(), *condition), true)
                 }
-                ValueCall::Transact(_, transaction) => written(transaction),
+                // Its sender could make a condition on another name hold right after this check.
+                ValueCall::Transact(_, transaction) => written(transaction, false),
                 ValueCall::Get { name, .. } | ValueCall::Versions { name, .. } => {
                     vec![value(view.index.holders(partition, name))]
                 }

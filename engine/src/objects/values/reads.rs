@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyraft_core::domain::{AttributeRecord, AttributeType as A, LogIndex, PartitionId};
+use keyraft_core::domain::{AttributeRecord, AttributeType as A, Feature, LogIndex, PartitionId};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_policy::names::value_name;
@@ -152,12 +152,10 @@ impl Values {
                 let revision = listing.after.map_or(state.revisions().at(applied), |at| at.revision);
                 let rows =
                     state.revisions().index_of(revision).filter(|index| *index <= applied).map(|index| {
-                        listing.rows_at(
-                            view,
-                            state,
-                            partition,
-                            if mutant::is_on(Mutant::ListNewerPages) { applied } else { index },
-                        )
+                        // During an upgrade, members of release 0.3.0 answer with their newest values, and no listing may fail.
+                        let is_exact =
+                            state.supports(Feature::Transactions) && !mutant::is_on(Mutant::ListNewerPages);
+                        listing.rows_at(view, state, partition, if is_exact { index } else { applied })
                     });
                 (revision, rows, live.clone())
             })

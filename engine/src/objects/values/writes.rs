@@ -117,10 +117,10 @@ pub(super) fn outcome_of(result: CommandResult) -> ApiResult<ValueOutcome> {
     }
 }
 
-/// A delete would either destroy objects that no listing has shown, or leave an earlier content as the value.
+/// A delete or an expiry would either destroy objects that no listing has shown, or leave an earlier content as the value.
 fn several_holders(name: &str, count: usize, value: &Holder, hidden: &Holder) -> ApiError {
     let text = format!(
-        "nothing was deleted, because {count} data objects have the name {}, and only object {} is the value: delete \
+        "nothing was changed, because {count} data objects have the name {}, and only object {} is the value: delete \
          the others first, as with 'keyraft key delete id:{}'",
         quoted_label(name),
         value.id(),
@@ -246,6 +246,9 @@ impl Values {
         generation: Generation,
     ) -> ApiResult<ValueStep> {
         Ok(match (put, holders) {
+            (Some(put), [value, hidden, ..]) if put.expiry != Expiry::Never && !value.object.protected => {
+                return Err(several_holders(name, holders.len(), value, hidden));
+            }
             (Some(put), []) => {
                 ValueStep::Put(self.first_version(name, &put.data, permit, generation).await?, put.expiry)
             }

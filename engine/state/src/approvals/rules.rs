@@ -375,7 +375,7 @@ impl State {
             C::ReserveIds { .. } | C::CompareFailed { .. } | C::Finalize { .. } | C::AgeKept { .. } => None,
             C::RecordBackup(_) | C::RecordOrigins(_) | C::RemoveClient { .. } | C::Approval(..) => None,
             C::ReplaceAuthority(_) | C::ChangeKmipAuthority(_) | C::ConfirmRevocations { .. } => None,
-            C::RenewLease(..) | C::ExpireLeases(..) | C::DropEarlierContents => None,
+            C::RenewLease(..) | C::ExpireLeases(..) | C::DropEarlierContents(_) => None,
             // The command within it is checked by itself.
             C::Once(..) | C::Issued(..) => None,
         }

@@ -174,8 +174,8 @@ pub enum Command {
     RenewLease(Author, ValueLeaseId),
     /// Ends leases whose time has passed since these entries, unless they were renewed. The time is the primary's.
     ExpireLeases(UnixMillis, Vec<(ValueLeaseId, LogIndex)>),
-    /// Drops the earlier contents of all values, because a full disk has refused a change.
-    DropEarlierContents,
+    /// Drops the earlier contents of a partition's values, because a full disk has refused a change.
+    DropEarlierContents(PartitionId),
     /// Records a backup whose file is complete.
     RecordBackup(keyraft_core::domain::BackupPoint),
     /// Records objects that were restored from a backup, each with the id that it first had.

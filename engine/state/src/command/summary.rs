@@ -55,7 +55,7 @@ impl fmt::Display for Command {
             }
             Self::RenewLease(_, lease) => write!(f, "{entry} {lease}"),
             Self::ExpireLeases(_, leases) => write!(f, "{entry} {}", leases.len()),
-            Self::DropEarlierContents => f.write_str(entry),
+            Self::DropEarlierContents(partition) => write!(f, "{entry} {partition}"),
             Self::AgeKept { elapsed_ms, .. } => write!(f, "AgeKept {elapsed_ms} ms"),
             Self::SetOption(option) => write!(f, "SetOption {option:?}"),
             Self::ChangePin { author: Authorship::Checked(author), role, .. } => {

@@ -36,7 +36,7 @@ impl State {
     pub fn has_content(&self, content: ContentKey) -> bool {
         self.objects.get(&content.object).is_some_and(|object| object.content == content)
             || self.is_kept(content)
-            || self.earlier.contains(content)
+            || self.earlier.value_of(content).is_some()
     }
 
     pub(super) fn is_kept(&self, content: ContentKey) -> bool {

@@ -22,10 +22,7 @@ use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{
-    Author, DeletionKind, EarlierContent, Effects, Object, PartitionRejection, Phase, Placement, Rejection,
-    State,
-};
+use crate::{Author, DeletionKind, Effects, Object, PartitionRejection, Phase, Placement, Rejection, State};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deleted {
@@ -96,6 +93,11 @@ impl Deleted {
         self.marks
     }
 
+    /// Lets members erase from their files what this entry has dropped.
+    pub(crate) fn mark_expired(&mut self, index: LogIndex) {
+        self.marks.expired = index;
+    }
+
     pub(crate) fn timer_ms(&self) -> u64 {
         self.timer_ms
     }
@@ -145,7 +147,7 @@ impl State {
         self.clone().keep_objects(author, ids, DeletionKind::Ordinary, UnixMillis(0), false)
     }
 
-    /// Keeps all of these objects if their partition wants that, or changes nothing. Their time waits if the current entry
+    /// Keeps all of these objects if their partition wants that, or changes nothing. Values that expire are left out. The time waits if the current entry
     /// `is_revocation`.
     pub(crate) fn keep_objects(
         &mut self,
@@ -163,8 +165,9 @@ impl State {
         let (mut table, is_manual) = (self.deleted.kept.clone(), kind != DeletionKind::Ordinary);
         let has_finality = self.supports(Feature::Finality);
         let keys = |table: &KeptTable| table.usage(&Scope::Group, &[Pool::Keys]).objects;
-        let (mut expected_keys, mut evicted, mut earlier) = (keys(&table), Vec::new(), self.earlier.clone());
-        for (id, object) in ids.iter().filter_map(|id| Some((*id, self.object(*id)?))) {
+        let (mut expected_keys, mut evicted) = (keys(&table), Vec::new());
+        let is_permanent = |id: &&ObjectId| self.leases.expiry_of(**id) == Expiry::Never;
+        for (id, object) in ids.iter().filter(is_permanent).filter_map(|id| Some((*id, self.object(*id)?))) {
             let Placement { protected, bytes, creator_owns, .. } = self.partitions.placement(id);
             let is_own = creator_owns && self.quotas.owner_of(id) == author.owner();
             let row = KeptObject {
@@ -183,20 +186,6 @@ impl State {
                 restoring: None,
                 awaits_finality: (has_finality && is_revocation).then_some(self.applied),
             };
-            if self.leases.expiry_of(id) != Expiry::Never {
-                // A content that expires is never kept. One that it has replaced is, if there is room.
-                if let Some(EarlierContent { content, bytes, .. }) = earlier.take_newest(id) {
-                    let mut tried = table.clone();
-                    match tried.admit(KeptObject { content, bytes, ..row }, has_finality) {
-                        Ok(others) => {
-                            table = tried;
-                            evicted.extend(others);
-                        }
-                        Err(_) => evicted.push(content.object),
-                    }
-                }
-                continue;
-            }
             expected_keys += u64::from(row.pool() == Pool::Keys);
             evicted.extend(table.admit(row, has_finality).map_err(|scope| {
                 let whose = match scope {
@@ -214,8 +203,8 @@ impl State {
         if has_finality {
             self.deleted.evicted_keys += expected_keys.saturating_sub(keys(&table));
         }
-        evicted.into_iter().for_each(|id| earlier.forget(id));
-        (self.deleted.kept, self.earlier) = (table, earlier);
+        evicted.into_iter().for_each(|id| self.earlier.forget(id));
+        self.deleted.kept = table;
         Ok(())
     }
 

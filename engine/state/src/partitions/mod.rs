@@ -331,6 +331,9 @@ impl State {
                 objects.into_iter().for_each(|object| drop(self.quotas.release_object(object)));
                 Ok(())
             }
+            PartitionChange::Protect(objects) if self.has_expiring_value(id, &objects) => Err(malformed(
+                "a value that expires cannot be protected: put it again without a lifetime or a lease first",
+            )),
             PartitionChange::Protect(objects) => self.change_placements(id, objects, |at| Placement {
                 protected: true,
                 creator_owns: false,

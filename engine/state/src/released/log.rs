@@ -165,7 +165,7 @@ log_format! {
     49 Issued(issuer, request, command) needs ClientOrigins;
     50 RenewLease(author, lease) needs Transactions;
     51 ExpireLeases(at, leases) needs Transactions;
-    52 DropEarlierContents {} needs Transactions;
+    52 DropEarlierContents(partition) needs Transactions;
 }
 
 keyraft_core::released_variants! {

@@ -37,8 +37,6 @@ pub enum DataChange {
 enum Kind {
     /// It has marked the buckets of its names, or only deletes values that were found as expiring.
     ValueWrite,
-    /// Its new version permits less, so no earlier one may stay.
-    Restriction,
     Other,
 }
 
@@ -118,7 +116,7 @@ impl DataBefore {
                 }
             }
             if let Some(old) = old.filter(|_| state.supports(Feature::Transactions)) {
-                state.follow_change((old, bytes), new, self.kind);
+                state.follow_change((old, bytes), new);
             }
             changes.push(state.data_object(id).map_or(DataChange::Deleted(id), DataChange::Set));
         }
@@ -132,10 +130,9 @@ fn changed_by(state: &State, change: &ObjectChange) -> (Kind, Vec<ObjectId>) {
         | ObjectChange::CreateRecorded { .. }
         | ObjectChange::Restore { .. }
         | ObjectChange::Lease(LeaseChange::Grant(..)) => (Kind::Other, Vec::new()),
-        ObjectChange::Replace(object) => (Kind::Other, vec![object.content.object]),
-        ObjectChange::Restrict { object, .. } | ObjectChange::RestrictProtected { object, .. } => {
-            (Kind::Restriction, vec![object.content.object])
-        }
+        ObjectChange::Replace(object)
+        | ObjectChange::Restrict { object, .. }
+        | ObjectChange::RestrictProtected { object, .. } => (Kind::Other, vec![object.content.object]),
         ObjectChange::Remove { objects, .. } => (Kind::Other, objects.clone()),
         ObjectChange::Destroy(object, ..) => (Kind::Other, vec![*object]),
         ObjectChange::Value(write) => match &write.action {
@@ -169,7 +166,7 @@ impl State {
     }
 
     /// Brings the expiry and the earlier contents of a data object in line with its change.
-    fn follow_change(&mut self, (old, bytes): (DataObject, u32), new: Option<DataObject>, kind: Kind) {
+    fn follow_change(&mut self, (old, bytes): (DataObject, u32), new: Option<DataObject>) {
         let id = old.content.object;
         let Some(new) = new else {
             self.leases.end_expiry(id);
@@ -178,14 +175,9 @@ impl State {
             }
             return;
         };
-        if new.protected {
-            self.leases.end_expiry(id);
-        }
+        let is_kept = self.partitions.get(new.partition).is_some_and(|row| row.keep_deleted_seconds > 0);
         if new.partition != old.partition {
             self.leases.follow_move(id, new.partition);
-        }
-        let is_kept = self.partitions.get(new.partition).is_some_and(|row| row.keep_deleted_seconds > 0);
-        if new.partition != old.partition || kind == Kind::Restriction {
             self.earlier.drop_contents_of(id);
         } else if new.content.version != old.content.version && old.expiry == Expiry::Never && is_kept {
             self.earlier.keep(old, bytes, self.applied);

@@ -29,7 +29,7 @@ pub struct EarlierContent {
     pub version: u32,
     pub written: LogIndex,
     pub replaced: LogIndex,
-    pub(crate) bytes: u32,
+    bytes: u32,
     value: ObjectId,
     partition: PartitionId,
     /// The timer at its first step after the replacement.
@@ -66,13 +66,18 @@ impl EarlierContents {
         keys.filter_map(|(_, _, key)| self.rows.get(key))
     }
 
-    /// True if this envelope is an earlier content.
-    pub fn contains(&self, content: ContentKey) -> bool {
-        self.rows.get(&key_of(content)).is_some_and(|row| row.content == content)
+    /// The value of which this envelope is an earlier content.
+    pub fn value_of(&self, content: ContentKey) -> Option<ObjectId> {
+        self.rows.get(&key_of(content)).filter(|row| row.content == content).map(|row| row.value)
     }
 
     pub fn total(&self) -> QuotaUsage {
         self.total
+    }
+
+    /// The partition that has the most of them, by this measure.
+    pub fn largest(&self, size: impl Fn(&QuotaUsage) -> u64) -> Option<PartitionId> {
+        self.usage.iter().max_by_key(|(_, used)| size(used)).map(|(partition, _)| *partition)
     }
 
     /// Their envelopes whose objects have an id above `last`, ascending.
@@ -115,9 +120,7 @@ impl EarlierContents {
         }
         let by_count = self.total.objects > EARLIER_MAX.objects;
         let size = |used: &QuotaUsage| if by_count { used.objects } else { used.bytes };
-        let largest =
-            || self.usage.iter().max_by_key(|(_, used)| size(used)).map(|(partition, _)| *partition);
-        exceeds(self.total, EARLIER_MAX).then(largest).flatten()
+        exceeds(self.total, EARLIER_MAX).then(|| self.largest(size)).flatten()
     }
 
     fn replaced_after(&self, partition: PartitionId, index: LogIndex) -> impl Iterator<Item = &Key> {
@@ -145,20 +148,8 @@ impl EarlierContents {
 
     /// Lets the envelope `to` continue a value, with the version that users have last seen of it in the envelope `from`.
     pub(crate) fn continue_as(&mut self, from: ContentKey, to: ContentKey) {
-        self.hand_over(from.object, to, self.version_of(from));
-    }
-
-    /// Makes the newest earlier content of a value its present one.
-    pub(crate) fn take_newest(&mut self, value: ObjectId) -> Option<EarlierContent> {
-        let newest = *self.of(value).next_back()?;
-        self.remove(newest.content);
-        self.hand_over(value, newest.content, newest.version);
-        Some(newest)
-    }
-
-    fn hand_over(&mut self, value: ObjectId, to: ContentKey, version: u32) {
-        let rows = Vec::from_iter(self.of(value).copied());
-        self.forget(value);
+        let (rows, version) = (Vec::from_iter(self.of(from.object).copied()), self.version_of(from));
+        self.forget(from.object);
         rows.into_iter().for_each(|row| self.insert(EarlierContent { value: to.object, ..row }));
         self.offsets.extend((version > to.version.0).then(|| (to.object, version - to.version.0)));
     }
@@ -239,9 +230,10 @@ impl State {
         self.earlier.total != before
     }
 
-    pub(crate) fn drop_earlier_contents(&mut self) -> Effects {
-        self.earlier =
-            EarlierContents { offsets: self.earlier.offsets.clone(), ..EarlierContents::default() };
+    pub(crate) fn drop_earlier_contents(&mut self, partition: PartitionId) -> Effects {
+        while let Some(oldest) = self.earlier.oldest_in(partition) {
+            self.earlier.remove(oldest.content);
+        }
         Effects::default()
     }
 }

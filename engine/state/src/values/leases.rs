@@ -51,8 +51,8 @@ pub struct ValueLeases {
     leased: OrdMap<ObjectId, ValueLeaseId>,
     values: OrdSet<(ValueLeaseId, ObjectId)>,
     by_renewal: OrdSet<(LogIndex, ValueLeaseId)>,
-    /// How many of those leases each owner has.
-    granted: OrdMap<Principal, usize>,
+    /// How many of those leases each owner has in a partition.
+    granted: OrdMap<(PartitionId, Principal), usize>,
 }
 
 impl ValueLeases {
@@ -151,7 +151,7 @@ impl ValueLeases {
         self.remove(id);
         self.by_renewal.insert((row.renewed, id));
         if !row.is_lifetime {
-            *self.granted.entry(row.owner.who.clone()).or_default() += 1;
+            *self.granted.entry(key_of(&row.owner)).or_default() += 1;
         }
         self.rows.insert(id, row);
     }
@@ -160,11 +160,15 @@ impl ValueLeases {
         let Some(row) = self.rows.remove(&id) else { return };
         self.by_renewal.remove(&(row.renewed, id));
         if !row.is_lifetime
-            && let Some(count @ 2..) = self.granted.remove(&row.owner.who)
+            && let Some(count @ 2..) = self.granted.remove(&key_of(&row.owner))
         {
-            self.granted.insert(row.owner.who, count - 1);
+            self.granted.insert(key_of(&row.owner), count - 1);
         }
     }
+}
+
+fn key_of(owner: &Author) -> (PartitionId, Principal) {
+    (owner.partition, owner.who.clone())
 }
 
 fn check_life(life_ms: u64) -> Result<(), Rejection> {
@@ -222,15 +226,20 @@ impl State {
         self.leases.values_of(id).filter(|_| !is_lock).collect()
     }
 
+    pub(crate) fn has_expiring_value(&self, partition: PartitionId, objects: &[ObjectId]) -> bool {
+        let mut values = objects.iter().filter_map(|id| self.data_object(*id));
+        values.any(|value| value.partition == partition && value.expiry != Expiry::Never)
+    }
+
     pub(super) fn may_put_with(&self, author: &Author, id: ValueLeaseId) -> bool {
         self.leases.get(id).is_some_and(|row| row.owner == *author && !row.is_lifetime)
     }
 
     fn grant_lease(&mut self, author: &Author, id: ValueLeaseId, life_ms: u64) -> Result<(), Rejection> {
         check_life(life_ms)?;
-        if self.leases.granted.get(&author.who).is_some_and(|count| *count >= VALUE_LEASES_EACH_MAX) {
+        if self.leases.granted.get(&key_of(author)).is_some_and(|count| *count >= VALUE_LEASES_EACH_MAX) {
             return Err(malformed(&format!(
-                "{} has {VALUE_LEASES_EACH_MAX} leases, which is the maximum: end some, or let them expire",
+                "{} has {VALUE_LEASES_EACH_MAX} leases in this partition, which is the maximum: end some, or let them expire",
                 author.who
             )));
         }
@@ -262,6 +271,9 @@ impl State {
             if self.leases.get(*id).is_some_and(|row| row.renewed == *renewed) {
                 objects.extend(self.end_lease(*id, at).into_iter().flat_map(|effects| effects.objects));
             }
+        }
+        if !objects.is_empty() {
+            self.deleted.mark_expired(self.applied);
         }
         Effects { objects, ..Effects::default() }
     }

@@ -59,22 +59,20 @@ fn earlier_contents_follow_a_deletion_and_a_restore_until_a_purge() {
 }
 
 #[test]
-fn earlier_contents_do_not_survive_a_move_or_a_restriction() {
-    let (mut moved, mut restricted) = (overwritten(2), overwritten(2));
+fn earlier_contents_do_not_survive_a_move_or_a_full_disk() {
+    let (mut moved, mut full) = (overwritten(2), overwritten(3));
     manage(&mut moved, "other", PartitionChange::Create(PartitionSettings::default()));
     manage(
         &mut moved,
         "default",
         PartitionChange::Move(vec![ObjectId(1)], "other".parse().expect("is a name")),
     );
-    run(&mut restricted, |sequence| {
-        change(sequence, ObjectChange::Restrict { object: data(1, 3), locks: false })
-    });
-    assert_eq!([moved, restricted].map(|state| state.content_count()), [1, 1]);
+    run(&mut full, |_| Command::DropEarlierContents(PartitionId::DEFAULT));
+    assert_eq!([moved, full].map(|state| state.content_count()), [1, 1]);
 }
 
 #[test]
-fn content_that_expires_is_never_kept_but_the_one_before_it_is() {
+fn nothing_is_kept_of_a_value_that_expires() {
     let mut state = overwritten(2);
     for version in [3, 4] {
         commit(&mut state, vec![ValueStep::Put(data(1, version), Expiry::After(1000))]);
@@ -85,8 +83,11 @@ fn content_that_expires_is_never_kept_but_the_one_before_it_is() {
     let (mut removed, due) = (state.clone(), vec![(ValueLeaseId(1), state.applied())]);
     run(&mut removed, |sequence| change(sequence, remove));
     run(&mut state, |_| Command::ExpireLeases(UnixMillis(1), due));
+    assert_eq!(state.erasure_point(), state.applied());
     for state in [state, removed] {
-        let kept = state.deleted().kept(ObjectId(1)).map(|row| row.content.version);
-        assert_eq!((kept, versions(&state, 1), state.leases().count()), (Some(Version(2)), vec![1], 0));
+        assert_eq!(
+            (state.deleted().kept(ObjectId(1)), versions(&state, 1), state.leases().count()),
+            (None, vec![], 0)
+        );
     }
 }

@@ -41,13 +41,13 @@ fn expiry_deletes_the_values_of_a_lease_unless_a_renewal_has_overtaken_it() {
 }
 
 #[test]
-fn put_protection_and_a_move_take_a_value_out_of_its_lease() {
-    let mut state = leased();
-    commit(&mut state, vec![put(1, 2)]);
-    let mut moved = state.clone();
-    manage(&mut state, "default", PartitionChange::Protect(vec![ObjectId(2), ObjectId(3)]));
-    assert_eq!((expire_all(&mut state), state.leases().count()), (vec![], 0));
-
+fn put_and_a_move_take_a_value_out_of_its_lease_and_only_then_can_it_be_protected() {
+    let mut moved = leased();
+    commit(&mut moved, vec![put(1, 2)]);
+    for id in 1..=3 {
+        manage(&mut moved, "default", PartitionChange::Protect(vec![ObjectId(id)]));
+        assert_eq!(moved.data_object(ObjectId(id)).map(|value| value.protected), Some(id == 1));
+    }
     manage(&mut moved, "other", PartitionChange::Create(PartitionSettings::default()));
     let to = "other".parse().expect("is a name");
     manage(&mut moved, "default", PartitionChange::Move(vec![ObjectId(2), ObjectId(3)], to));
