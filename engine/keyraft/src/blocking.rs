@@ -31,6 +31,12 @@ pub use crate::keys::key::blocking::Key;
 pub use crate::member::runtime::wait;
 pub use crate::members::events::blocking::Events;
 pub use crate::values::handle::blocking::Values;
+pub use crate::values::lease::blocking::Lease;
+pub use crate::values::lock::blocking::Lock;
+#[cfg(feature = "mirror")]
+pub use crate::values::mirror::blocking::Mirror;
+pub use crate::values::range::blocking::ValueRange;
+pub use crate::values::transaction::blocking::Transaction;
 pub use crate::values::watch::blocking::Watch;
 #[cfg(feature = "hsm-member")]
 pub(crate) use restore::open_backup;

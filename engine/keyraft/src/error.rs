@@ -60,9 +60,9 @@ pub enum Error {
     /// data. Repeating the call does not help.
     #[error("the ciphertext was changed, or made with another key, mechanism or associated data: {0}")]
     InvalidCiphertext(String),
-    /// The condition of a put or a delete does not hold. Nothing was changed. Read the value again, and decide anew.
+    /// A condition of a put, a delete or a transaction does not hold. Nothing was changed. Read the value again, and decide anew.
     #[error(
-        "the value {name:?} was not changed, because the condition does not hold: {}",
+        "nothing was changed, because the condition on the value {name:?} does not hold: {}",
         .current.map_or_else(|| "it does not exist".into(), |current| format!("it has revision {current}"))
     )]
     #[non_exhaustive]
@@ -72,7 +72,7 @@ pub enum Error {
         /// The revision that it had. None if it did not exist.
         current: Option<Revision>,
     },
-    /// The members do not have the changes after a watch's revision any more. List the values again, and watch from the
+    /// The members do not have the changes after the revision of a watch or a page any more. List the values again, and watch from the
     /// revision of that listing.
     #[error("{0}")]
     RevisionTooOld(String),
@@ -91,6 +91,15 @@ pub enum Error {
         /// What is not final, and what helps.
         message: String,
     },
+    /// The lock is lost for good, and another may hold it. A transaction that required it has changed nothing.
+    #[error("{0}")]
+    LockLost(String),
+    /// The lease has ended, and the group deletes its values. Nothing was changed. Put them again with a new lease.
+    #[error("{0}")]
+    LeaseEnded(String),
+    /// The values do not fit the type of a mirror. The message names the value, and has nothing of its content.
+    #[error("{0}")]
+    Undecodable(String),
 }
 
 impl Error {

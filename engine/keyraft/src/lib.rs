@@ -89,6 +89,14 @@
 //! # Ok(()) });
 //! ```
 //!
+//! | to | use |
+//! | --- | --- |
+//! | change several values together, or one from its present content | a [`Transaction`], or [`Values::update`] |
+//! | read a range of names in pages, or an overwritten content | a [`ValueRange`], or [`Values::history`] |
+//! | let values expire | [`Values::put_expiring`], or a [`Lease`] |
+//! | elect a leader, or let instances take turns | a [`Lock`] |
+//! | read a typed configuration without a call | a [`Mirror`] |
+//!
 //! # Envelope encryption
 //!
 //! A [`KeyRing`] is a named key with versions. The newest one encrypts, and each ciphertext names the version that decrypts
@@ -161,6 +169,7 @@
 //! | [`Refused`](Error::Refused), [`WrongPin`](Error::WrongPin), [`NotFound`](Error::NotFound) | Repeating the call does not help. |
 //! | [`InvalidSignature`](Error::InvalidSignature), [`InvalidCiphertext`](Error::InvalidCiphertext) | The data was changed, or belongs to another key. |
 //! | [`ConditionFailed`](Error::ConditionFailed) | Nothing was changed. Read the value again. |
+//! | [`LockLost`](Error::LockLost), [`LeaseEnded`](Error::LeaseEnded) | Nothing was changed. Stop the work that needs it, and ask for a new one. |
 //! | [`RevisionTooOld`](Error::RevisionTooOld), [`ForeignRevision`](Error::ForeignRevision) | The watch cannot continue. List the values, and watch from there. |
 //!
 //! A [`Key`] names its key by a number that is unique only within its group. If you delete a group and create a new one
@@ -175,7 +184,7 @@
 //! # Threads and logs
 //!
 //! The async functions work in any runtime, and any number of them may be called at once.
-//! [Up to 32 threads](Group#simultaneous-calls) per group execute them, and members and watches have threads of their own.
+//! [Up to 32 threads](Group#simultaneous-calls) per group execute them, and members, watches, locks and mirrors have threads of their own.
 //! [`blocking`] has the same functions for programs without a runtime.
 //!
 //! The library logs through the crate `tracing`, and installs no subscriber. An idle member logs nothing at the level INFO.
@@ -188,6 +197,7 @@
 //! | --- | --- | --- |
 //! | `hsm-member` | members whose token is a PKCS#11 library, new credentials, and backups in files | the system's OpenSSL, pkg-config |
 //! | `embedded-token` or `member` (default) | the same, and the embedded token. It compiles OpenSSL and SQLite into the program | make, perl, libclang |
+//! | `mirror` (default, and with every member) | [`Mirror`], and the crate serde_json | |
 //! | `post-quantum` (default) | ML-DSA, ML-KEM and SLH-DSA in the embedded token | |
 //! | `rustls` (default) | the crate [`rustls`] with TLS 1.2 and logging, [`SigningKey::server_config`] and [`offload_handshake`] | |
 //! | `rcgen` (default) | the crate [`rcgen`] with PEM and the parser of certificates | |
@@ -276,7 +286,15 @@ pub use signers::signing_key::SigningKey;
 pub use spki;
 pub use status::{AttentionItem, MemberHealth, MemberRole, MemberStatus, Problem, Status};
 pub use values::handle::asynchronous::Values;
-pub use values::value::{Listing, Revision, Value, ValueChange};
+pub use values::history::ValueVersion;
+pub use values::lease::asynchronous::Lease;
+pub use values::lock::LockHolder;
+pub use values::lock::asynchronous::Lock;
+#[cfg(feature = "mirror")]
+pub use values::mirror::asynchronous::Mirror;
+pub use values::range::asynchronous::ValueRange;
+pub use values::transaction::asynchronous::Transaction;
+pub use values::value::{ChangeBatch, Listing, Revision, Value, ValueChange};
 pub use values::watch::WatchPosition;
 pub use values::watch::asynchronous::Watch;
 pub use verdict::Verdict;

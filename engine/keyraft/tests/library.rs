@@ -17,8 +17,12 @@ mod host_log;
 mod key_identity;
 #[path = "library/key_rings.rs"]
 mod key_rings;
+#[path = "library/locks.rs"]
+mod locks;
 #[path = "library/member_settings.rs"]
 mod member_settings;
+#[path = "library/mirrors.rs"]
+mod mirrors;
 #[path = "library/mistakes.rs"]
 mod mistakes;
 #[path = "library/open.rs"]
@@ -42,6 +46,8 @@ mod signatures;
 mod simultaneous_calls;
 #[path = "library/status.rs"]
 mod status;
+#[path = "library/transactions.rs"]
+mod transactions;
 #[path = "library/values.rs"]
 mod values;
 

@@ -8,6 +8,8 @@
 //! - On an `impl`, it gives both wrappers each `pub` item. A handle in a result is wrapped too.
 //! - The async wrapper has the whole documentation of a struct or an `impl`, and the blocking one has its first
 //!   paragraph. So each example runs once.
+//! - An `async fn` without a `Call` really waits, for example for a lock. The async wrapper awaits it in the caller's
+//!   task, so it can borrow. The blocking one parks its thread.
 //! - `#[blocking_only]` leaves out the async form of a function, which is then absent or written by hand.
 //!
 //! An async call owns its arguments, because it continues when its future is dropped. `argument` in `twins.rs` has the
@@ -17,7 +19,7 @@ mod twins;
 
 use proc_macro::TokenStream;
 use quote::{format_ident, quote};
-use syn::{Ident, ImplItem, Item, parse_macro_input};
+use syn::{ImplItem, Item, parse_macro_input};
 use twins::{HANDLES, Twins};
 
 /// Adds the async and the blocking form of a handle, or of its functions.
@@ -31,16 +33,20 @@ pub fn interface(_arguments: TokenStream, item: TokenStream) -> TokenStream {
 fn expand(item: &Item) -> syn::Result<proc_macro2::TokenStream> {
     let Twins { handle, source, blocking, asynchronous } = Twins::of(item)?;
     let is_defined_here = |name: &str| matches!(item, Item::Struct(_)) && handle == name;
-    let imports: Vec<Ident> =
-        HANDLES.iter().filter(|name| !is_defined_here(name)).map(|name| format_ident!("{name}")).collect();
+    let imports = HANDLES.iter().filter(|name| !is_defined_here(name));
     let suffix = module_suffix(item);
-    let module = |form: &str, path, items| {
+    let module = |form: &str, path: proc_macro2::TokenStream, items| {
         let name = format_ident!("{form}{suffix}");
+        let imports = imports.clone().map(|handle| {
+            let condition = (*handle == "Mirror").then(|| quote!(#[cfg(feature = "mirror")]));
+            let handle = format_ident!("{handle}");
+            quote!(#condition use #path::#handle;)
+        });
         quote! {
             #[allow(unused_imports, reason = "only links need some of them")]
             pub(crate) mod #name {
                 use super::*;
-                use #path::{#(#imports),*};
+                #(#imports)*
                 #items
             }
         }

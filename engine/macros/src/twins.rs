@@ -4,12 +4,27 @@ use proc_macro2::TokenStream;
 use quote::{ToTokens, format_ident, quote};
 use syn::{
     Attribute, Error, Expr, ExprLit, FnArg, GenericArgument, Ident, ImplItem, ImplItemConst, ImplItemFn,
-    Item, ItemImpl, ItemStruct, Lit, PatType, PathArguments, ReturnType, Type, Visibility,
+    Item, ItemImpl, ItemStruct, Lit, PatType, PathArguments, PathSegment, ReturnType, Signature, Type,
+    Visibility,
 };
 
 /// The types that have both forms.
-pub const HANDLES: [&str; 9] =
-    ["Admin", "Cluster", "Events", "Group", "HostConfig", "Key", "KeyRing", "Values", "Watch"];
+pub const HANDLES: [&str; 14] = [
+    "Admin",
+    "Cluster",
+    "Events",
+    "Group",
+    "HostConfig",
+    "Key",
+    "KeyRing",
+    "Lease",
+    "Lock",
+    "Mirror",
+    "Transaction",
+    "ValueRange",
+    "Values",
+    "Watch",
+];
 
 const BLOCKING_ONLY: &str = "blocking_only";
 
@@ -34,12 +49,13 @@ impl Twins {
         let (handle, docs) = (item.ident.clone(), take(&mut item.attrs, "doc"));
         let is_clone = item.attrs.iter().any(|attr| attr.to_token_stream().to_string().contains("Clone"));
         let derive = is_clone.then(|| quote!(#[derive(Clone)]));
+        let generics = item.generics.clone();
         let wrapper = |inner: TokenStream| {
             quote! {
                 #derive
-                pub struct #handle(pub(crate) #inner);
+                pub struct #handle #generics(pub(crate) #inner #generics);
 
-                impl std::fmt::Debug for #handle {
+                impl #generics std::fmt::Debug for #handle #generics {
                     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                         std::fmt::Debug::fmt(&self.0, f)
                     }
@@ -60,7 +76,9 @@ impl Twins {
     }
 
     fn of_impl(mut item: ItemImpl) -> syn::Result<Self> {
-        let handle: Ident = syn::parse2(item.self_ty.to_token_stream())?;
+        let handle = syn::parse2::<PathSegment>(item.self_ty.to_token_stream())?.ident;
+        let (generics, ty) = (&item.generics, &item.self_ty);
+        let head = quote!(impl #generics #ty);
         let (docs, mut forms) = (take(&mut item.attrs, "doc"), Forms::default());
         for part in &mut item.items {
             match part {
@@ -75,9 +93,9 @@ impl Twins {
         }
         let (Forms { runners, blocking, asynchronous }, summary) = (forms, first_paragraph(&docs));
         Ok(Self {
-            source: quote!(#item impl #handle { #runners }),
-            blocking: quote!(#(#summary)* impl #handle { #blocking }),
-            asynchronous: quote!(#(#docs)* impl #handle { #asynchronous }),
+            source: quote!(#item #head { #runners }),
+            blocking: quote!(#(#summary)* #head { #blocking }),
+            asynchronous: quote!(#(#docs)* #head { #asynchronous }),
             handle,
         })
     }
@@ -105,10 +123,9 @@ impl Forms {
         let has_twin = take(&mut function.attrs, BLOCKING_ONLY).is_empty();
         let attrs = function.attrs.clone();
         function.attrs.retain(|attr| attr.path().is_ident("cfg"));
-        let (blocking, asynchronous) = match function.sig.asyncness {
-            Some(_) => self.operation(handle, function)?,
-            None => accessor(handle, function),
-        };
+        let has_call = function.sig.inputs.iter().any(|input| refers_to(input, &["Call"]));
+        let (blocking, asynchronous) =
+            if has_call { self.operation(handle, function)? } else { forwarded(handle, &function.sig) };
         self.blocking.extend(quote!(#(#attrs)* pub #blocking));
         self.asynchronous.extend(has_twin.then(|| quote!(#(#attrs)* pub #asynchronous)));
         Ok(())
@@ -155,20 +172,38 @@ impl Forms {
     }
 }
 
-/// Both forms of a function that asks nobody. They have its signature.
-fn accessor(handle: &Ident, function: &ImplItemFn) -> (TokenStream, TokenStream) {
-    let (signature, name) = (&function.sig, &function.sig.ident);
-    let form = |inner: TokenStream, is_async| {
-        let arguments = signature.inputs.iter().filter_map(|input| match input {
-            FnArg::Typed(input) => Some(&input.pat),
-            FnArg::Receiver(_) => None,
+/// Both forms of a function without a `Call`. They have its arguments.
+fn forwarded(handle: &Ident, source: &Signature) -> (TokenStream, TokenStream) {
+    let form = |private: TokenStream, is_async: bool| {
+        let arguments = source.inputs.iter().filter_map(|input| {
+            let FnArg::Typed(PatType { pat, .. }) = input else { return None };
+            Some(if refers_to(input, &HANDLES) { quote!(&#pat #private) } else { quote!(#pat) })
         });
-        let callee =
-            if signature.receiver().is_some() { quote!(#inner.#name) } else { quote!(super::#handle::#name) };
-        let body = wrap_result(handle, &signature.output, quote!(#callee(#(#arguments),*)), is_async);
+        let name = &source.ident;
+        let callee = if source.receiver().is_some() {
+            quote!(self #private.#name)
+        } else {
+            quote!(super::#handle::#name)
+        };
+        let result = quote!(#callee(#(#arguments),*));
+        let result = match source.asyncness {
+            None => result,
+            Some(_) if is_async => quote!(#result.await),
+            Some(_) => quote!(crate::calls::wait(#result)),
+        };
+        let signature = Signature { asyncness: source.asyncness.filter(|_| is_async), ..source.clone() };
+        let body = wrap_result(handle, &source.output, result, is_async);
         quote!(#signature { #body })
     };
-    (form(quote!(self.0), false), form(quote!((self.0).0), true))
+    let field = quote!(.0);
+    (form(field.clone(), false), form(quote!(#field #field), true))
+}
+
+/// True if the argument is a reference to one of these types.
+fn refers_to(input: &FnArg, names: &[&str]) -> bool {
+    let FnArg::Typed(input) = input else { return false };
+    let Type::Reference(reference) = &*input.ty else { return false };
+    names.contains(&reference.elem.to_token_stream().to_string().as_str())
 }
 
 /// The lists in which the arguments of an operation appear.

@@ -22,7 +22,7 @@ use super::worker_pool::WorkerPool;
 use crate::error::{Error, fill_random};
 #[cfg(feature = "hsm-member")]
 use crate::member::local_member::LocalMember;
-use crate::values::long_polls::LongPolls;
+use crate::values::threads::ValueThreads;
 
 /// A longer timeout, such as `Duration::MAX`, could not be added to the present time.
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -42,7 +42,7 @@ pub(crate) struct PartitionClient {
     /// Manages the whole group, even if the partition does not exist.
     pub(super) as_operator: OnceLock<Session>,
     pub(super) logins: Logins,
-    pub long_polls: LongPolls,
+    pub value_threads: ValueThreads,
 }
 
 /// Without connections and credentials.
@@ -73,7 +73,7 @@ impl PartitionClient {
             in_partition: OnceLock::new(),
             as_operator: OnceLock::new(),
             logins: Logins::default(),
-            long_polls: LongPolls::default(),
+            value_threads: ValueThreads::default(),
         }
     }
 

@@ -11,6 +11,9 @@
 //! that on the caller's thread. An async function does it through [`offload`] on a thread of its group, and wakes the
 //! caller's task afterwards. Each group has its own threads, so a group that does not answer delays no other.
 //!
+//! A function that waits without a limit, such as one for a lock or a change, must not keep such a thread. It has no
+//! [`Call`], and is a real future, which [offloads](offload) its steps. Its blocking form is [`wait`].
+//!
 //! # The deadline
 //!
 //! An operation may send many requests: it finds the partition, logs in, asks for a request id, and only then does what
@@ -32,6 +35,7 @@
 mod bridge; // runs an operation for async or blocking code
 mod call; // the deadline, and the requests within it
 mod client; // what the calls of a group share, and their link to it
+pub(crate) mod waiting; // alarms and signals for any async runtime, and for none
 pub(crate) mod worker_pool; // the threads of async calls
 
 pub(crate) use bridge::{Handle, begin, offload, run};
@@ -41,3 +45,4 @@ pub(crate) use call::try_join;
 #[doc(hidden)]
 pub use call::{Objects, Requests};
 pub(crate) use client::{Link, PartitionClient};
+pub(crate) use waiting::{wait, wait_timeout};

@@ -20,11 +20,11 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 const TIMER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Threads are started when they are needed, and end with the pool.
-#[derive(Default)]
 pub(crate) struct WorkerPool(Arc<Shared>);
 
-#[derive(Default)]
 struct Shared {
+    thread_name: &'static str,
+    workers_max: usize,
     state: Mutex<State>,
     has_work: Condvar,
 }
@@ -56,7 +56,23 @@ struct Reply<T> {
 /// Takes the job of a cancelled call out of the queue.
 struct Queued<'a>(&'a Shared, u64);
 
+impl Default for WorkerPool {
+    fn default() -> Self {
+        Self::new("keyraft-call", WORKERS_MAX)
+    }
+}
+
 impl WorkerPool {
+    pub fn new(thread_name: &'static str, workers_max: usize) -> Self {
+        Self(Arc::new(Shared { thread_name, workers_max, state: Mutex::default(), has_work: Condvar::new() }))
+    }
+
+    /// Executes a function for which nobody waits. The caller has to bound their number.
+    pub fn run_detached(&self, function: impl FnOnce() + Send + 'static) -> Result<(), Error> {
+        let end = Box::new(move |_: Result<(), Error>| function());
+        self.push(Job { queued: Clock.now(), wait_max: Duration::MAX, end }).map(std::mem::forget)
+    }
+
     /// Executes a function, unless it waits longer than `wait_max` for a thread, or the future is dropped before it
     /// has one. Its panic continues in the caller.
     pub async fn run<T: Send + 'static>(
@@ -88,7 +104,7 @@ impl WorkerPool {
     fn push(&self, job: Job) -> Result<Queued<'_>, Error> {
         let mut state = self.0.state.lock();
         if state.queue.len() >= state.idle {
-            match (state.workers < WORKERS_MAX).then(|| self.spawn("keyraft-call", Shared::work)) {
+            match (state.workers < self.0.workers_max).then(|| self.spawn(self.0.thread_name, Shared::work)) {
                 Some(Ok(())) => state.workers += 1,
                 Some(Err(error)) if state.workers == 0 => {
                     return Err(Error::Unavailable(format!(

@@ -1,11 +1,9 @@
 //! The threads of the members in this process. Callers need no async runtime, and may block any of their own threads.
 
 use std::cell::OnceCell;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
-use std::sync::{Arc, LazyLock, OnceLock};
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::Thread;
+use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
@@ -70,23 +68,8 @@ pub(crate) fn block_on<T: Send + 'static>(
 /// # Ok(()) });
 /// ```
 pub fn wait<T>(future: impl Future<Output = T>) -> T {
-    struct Unpark(Thread);
-
-    impl Wake for Unpark {
-        fn wake(self: Arc<Self>) {
-            self.0.unpark();
-        }
-    }
-
     // Inside a task of the program, tokio would otherwise hold back a wake-up until that task yields.
-    let mut future = pin!(tokio::task::unconstrained(future));
-    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-    loop {
-        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(output) => return output,
-            Poll::Pending => std::thread::park(),
-        }
-    }
+    crate::calls::wait(tokio::task::unconstrained(future))
 }
 
 /// Runs blocking work that asks no group, and waits for its result in any async runtime.

@@ -1,16 +1,17 @@
 //! Stores, reads and deletes values.
 
+use super::range::list_values;
 use super::value::{Listing, Revision, Value};
 use crate::Error;
 use crate::calls::{Call, Handle, Objects, PartitionClient};
 use crate::group::Group;
-use keyraft_client::domain;
 use keyraft_client::objects::ValueError;
 use keyraft_client::protocol::{
-    ApiError, Consistency, FailureKind, ListedValue, RetryAdvice, SecretBytes, ValueCondition,
+    ApiError, Consistency, FailureKind, RetryAdvice, SecretBytes, ValueCondition,
 };
 use keyraft_macros::interface;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// # Values
 #[interface]
@@ -60,7 +61,7 @@ impl Group {
 #[derive(Clone, Debug)]
 pub(crate) struct Values {
     group: Group,
-    consistency: Consistency,
+    pub(super) consistency: Consistency,
 }
 
 impl Handle for Values {
@@ -71,16 +72,21 @@ impl Handle for Values {
 
 #[interface]
 impl Values {
-    /// The same values, but [`get`](Self::get), [`list`](Self::list) and [`names`](Self::names) return what the
-    /// answering member has, which may lack recent changes. They work without a quorum, unless the group's option
-    /// `isolated_service` is `fence`, or the caller is an operator with a certificate. Writes and watches are the same.
+    /// The same values, but gets, listings, ranges and histories return what the answering member has, which may lack
+    /// recent changes. They work without a quorum, unless the group's option `isolated_service` is `fence`, or the
+    /// caller is an operator with a certificate. Writes, updates, watches, locks and mirrors are the same.
     #[must_use]
     pub fn local_reads(&self) -> Self {
         Self { group: self.group.clone(), consistency: Consistency::Local }
     }
 
+    pub(super) fn linearizable(&self) -> Self {
+        self.group.values()
+    }
+
     /// Creates or replaces a value, and returns its new revision. Once this returns, the value survives the loss of any
-    /// minority of the members. It takes effect once, also if a failover repeats it.
+    /// minority of the members. It takes effect once, also if a failover repeats it. An earlier lifetime or lease of the
+    /// value no longer applies.
     ///
     /// # Errors
     /// [`Error::Refused`] because of a size, the role, a quota or the value's protection. After [`Error::Undecided`],
@@ -114,6 +120,21 @@ impl Values {
         #[any] data: &[u8],
     ) -> Result<Revision, Error> {
         self.put_when(call, name, data, ValueCondition::IfAbsent).await
+    }
+
+    /// Like [`Values::put`], but the group deletes the value when `life` has passed since this put, and never earlier.
+    /// Watches report that as a deletion. A failover or a restart can make it later.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] unless `life` is between one second and 3650 days. Otherwise like [`Values::put`].
+    pub async fn put_expiring(
+        &self,
+        call: &Call,
+        name: &str,
+        #[any] data: &[u8],
+        life: Duration,
+    ) -> Result<Revision, Error> {
+        self.txn().put_expiring(name, data, life).commit(call).await
     }
 
     async fn put_when(
@@ -158,19 +179,13 @@ impl Values {
 
     /// The values whose names begin with `prefix`, with their contents. The empty prefix lists all.
     ///
-    /// They are read in pages of 256 values or 512 KiB, and later pages may show newer values. So a
-    /// [watch](Self::watch) from the listing's revision misses nothing, and may report a change that the listing shows.
+    /// It shows them as they were at one revision, so a [watch](Self::watch) from there reports exactly the later
+    /// changes. [`Values::prefix`] reads them in pages.
     ///
     /// # Errors
-    /// Like [`Values::get`], or [`Error::ForeignRevision`] if the group was restored between two pages.
+    /// Like [`ValueRange::read`].
     pub async fn list(&self, call: &Call, prefix: &str) -> Result<Listing, Error> {
-        let (rows, revision) =
-            read(call, async |objects| list_values(objects, prefix, true, self.consistency).await).await?;
-        let values = rows.into_iter().map(|row| {
-            Some(Value { name: row.name, revision: Revision::new(row.revision), data: row.data? })
-        });
-        let values = values.collect::<Option<_>>().ok_or_else(ApiError::unexpected_answer)?;
-        Ok(Listing { values, revision: Revision::new(revision) })
+        self.prefix(prefix).read(call).await
     }
 
     /// Only the names of such a listing. No content leaves the group, and the audit log records no read.
@@ -184,7 +199,7 @@ impl Values {
     }
 }
 
-/// A read changes nothing, so it is never undecided.
+/// For reads, and for other requests that can simply be repeated. These are never undecided.
 pub(super) async fn read<T>(
     call: &Call,
     send: impl AsyncFnOnce(&Objects<'_>) -> Result<T, ValueError>,
@@ -200,34 +215,20 @@ pub(super) async fn read<T>(
 }
 
 /// `name` is that of the value that was to be written.
-fn convert(name: &str, error: ValueError) -> Error {
+pub(super) fn convert(name: &str, error: ValueError) -> Error {
     match error {
         ValueError::ConditionFailed { current } => {
             Error::ConditionFailed { name: name.into(), current: current.map(Revision::new) }
         }
+        ValueError::Unmet { name, current } => {
+            Error::ConditionFailed { name, current: current.map(Revision::new) }
+        }
+        ValueError::LeaseEnded(_) => Error::LeaseEnded(error.to_string()),
+        ValueError::LockLost(_) => Error::LockLost(error.to_string()),
         ValueError::TooOld(_) => Error::RevisionTooOld(error.to_string()),
         ValueError::ForeignRevision(_) => Error::ForeignRevision(error.to_string()),
         ValueError::Invalid(invalid) => Error::Refused(invalid.to_string()),
         ValueError::Failed(failure) => failure.into(),
-    }
-}
-
-/// All values whose names begin with `prefix`, and the revision of the first page.
-#[doc(hidden)]
-pub async fn list_values(
-    objects: &Objects<'_>,
-    prefix: &str,
-    with_data: bool,
-    consistency: Consistency,
-) -> Result<(Vec<ListedValue>, domain::Revision), ValueError> {
-    let (mut values, mut after) = (Vec::new(), None);
-    loop {
-        let page = objects.list_values(prefix, after, with_data, consistency).await?;
-        values.extend(page.values);
-        after = page.next;
-        if after.is_none() {
-            return Ok((values, page.revision));
-        }
     }
 }
 

@@ -15,11 +15,11 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// No step of a passing test takes this long.
-const LONG: Duration = Duration::from_secs(90);
-const PAUSE: Duration = Duration::from_millis(20);
+pub const LONG: Duration = Duration::from_secs(90);
+pub const PAUSE: Duration = Duration::from_millis(20);
 
 /// Three voters, with the options that start them again.
-async fn three_voters(dir: &Path) -> (Vec<Member>, [MemberOptions; 3]) {
+pub async fn three_voters(dir: &Path) -> (Vec<Member>, [MemberOptions; 3]) {
     let all = ["a", "b", "c"].map(|name| options(dir, name));
     let members = form(&all).await;
     let admin = members[0].group().admin();
@@ -30,7 +30,7 @@ async fn three_voters(dir: &Path) -> (Vec<Member>, [MemberOptions; 3]) {
     (members, all)
 }
 
-async fn wait_until(mut holds: impl AsyncFnMut() -> bool) {
+pub async fn wait_until(mut holds: impl AsyncFnMut() -> bool) {
     let waiting = async {
         while !holds().await {
             sleep(PAUSE).await;
@@ -39,17 +39,17 @@ async fn wait_until(mut holds: impl AsyncFnMut() -> bool) {
     timeout(LONG, waiting).await.expect("holds in the end");
 }
 
-fn connect(dir: &Path, limit: Duration) -> Values {
+pub fn connect(dir: &Path, limit: Duration) -> Values {
     let options = sockets(dir).into_iter().fold(ConnectOptions::new(), ConnectOptions::member);
     Group::connect_with(options.timeout(limit)).expect("has members").values()
 }
 
-async fn read(values: &Values, name: &str) -> Value {
+pub async fn read(values: &Values, name: &str) -> Value {
     values.get(name).await.expect("reads").expect("exists")
 }
 
 /// The name, revision and content of the next change, also after a time without an answer.
-async fn next(watch: &mut Watch) -> (String, Revision, Option<Vec<u8>>) {
+pub async fn next(watch: &mut Watch) -> (String, Revision, Option<Vec<u8>>) {
     let receiving = async {
         loop {
             match watch.recv().await {

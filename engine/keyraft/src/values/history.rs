@@ -1,0 +1,103 @@
+//! The earlier contents of a value.
+
+use keyraft_client::domain::Expiry;
+use keyraft_client::protocol::{ApiError, ValueDetails};
+use keyraft_macros::interface;
+
+use super::handle::{Values, read};
+use crate::calls::Call;
+use crate::{Error, Revision, Value};
+
+/// The present or an earlier content of a value, from [`Values::history`](crate::Values::history).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ValueVersion {
+    /// Its number, for [`Values::get_version`](crate::Values::get_version).
+    pub version: u32,
+    /// The revision at which it was written.
+    pub revision: Revision,
+    /// Its size.
+    pub bytes: usize,
+    /// False if it was replaced.
+    pub is_current: bool,
+}
+
+/// # Earlier contents
+///
+/// A value keeps its last ten contents, with the present one, each for as long as its partition
+/// [keeps deleted keys](Admin::set_keep_deleted). A content with a lifetime or a lease is not kept.
+///
+/// ```
+/// # doc_group::run(async |group| {
+/// let values = group.values();
+/// values.put("db/password", "first").await?;
+/// values.put("db/password", "a mistake").await?;
+///
+/// let history = values.history("db/password").await?;
+/// let earlier = values.get_version("db/password", history[1].version).await?.ok_or("is not kept")?;
+/// assert_eq!(earlier.data(), b"first");
+/// values.put_if("db/password", earlier.data(), history[0].revision).await?;
+///
+/// values.purge("db/password").await?;
+/// assert!(values.get_version("db/password", 2).await?.is_none());
+/// assert_eq!(values.get("db/password").await?.ok_or("is absent")?.version(), Some(3));
+/// # Ok(()) });
+/// ```
+#[interface]
+impl Values {
+    /// The versions of a value that can be read, the newest first. Empty if there is no such value. No content leaves the
+    /// group.
+    ///
+    /// # Errors
+    /// Like [`Values::get`].
+    pub async fn history(&self, call: &Call, name: &str) -> Result<Vec<ValueVersion>, Error> {
+        let rows =
+            read(call, async |objects| objects.value_versions(name, None, self.consistency).await).await?;
+        let versions = rows.into_iter().map(|row| ValueVersion {
+            version: row.version,
+            revision: Revision::new(row.revision),
+            bytes: row.bytes as usize,
+            is_current: row.replaced.is_none(),
+        });
+        Ok(versions.collect())
+    }
+
+    /// One of those versions with its content, but without a lifetime or a lease. None if it is not kept.
+    ///
+    /// # Errors
+    /// Like [`Values::get`].
+    pub async fn get_version(&self, call: &Call, name: &str, version: u32) -> Result<Option<Value>, Error> {
+        let rows =
+            read(call, async |objects| objects.value_versions(name, Some(version), self.consistency).await);
+        let Some(row) = rows.await?.pop() else { return Ok(None) };
+        Ok(Some(Value {
+            name: name.into(),
+            revision: Revision::new(row.revision),
+            data: row.data.ok_or_else(ApiError::unexpected_answer)?,
+            details: Some(ValueDetails { version: row.version, expiry: Expiry::Never, left_ms: None }),
+        }))
+    }
+
+    /// Erases the earlier contents of a value, and the deleted values with this name. The present content stays. Only a
+    /// backup can undo this.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] unless the caller is an operator, as a member in this process is. After another error, it can
+    /// be repeated.
+    #[cfg(feature = "hsm-member")]
+    pub async fn purge(&self, call: &Call, name: &str) -> Result<(), Error> {
+        call.of_operator()?;
+        let consistency = self.linearizable().consistency;
+        let versions =
+            read(call, async |objects| objects.value_versions(name, None, consistency).await).await?;
+        let replaced = versions.iter().find(|row| row.replaced.is_some()).map(|row| row.object);
+        let objects = call.objects().await?;
+        let deleted = objects
+            .deleted()
+            .await?
+            .into_iter()
+            .filter(|kept| keyraft_policy::names::value_name(&kept.record) == Some(name));
+        let purged: Vec<_> = deleted.map(|kept| kept.object).chain(replaced).collect();
+        Ok(objects.purge(&purged).await?)
+    }
+}
