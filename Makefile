@@ -7,7 +7,7 @@ SHIPPED := $(TARGET)/shipped
 PUBLISHED := keyraft $(addprefix keyraft-,client core custody engine engine-cluster kmip macros policy protocol state storage token)
 # The other scripts predate these checks.
 CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/outside.sh dev/rustc dev/soak.sh dev/test.sh dev/tokens.sh \
-	dev/record-groups.sh \
+	dev/record-groups.sh dev/service.sh \
 	$(wildcard packaging/*.sh packaging/rpm/*) $(patsubst %,packaging/test/%.sh,formats manual platforms reproducible steps) \
 	dev/kubernetes.sh tests/kubernetes/manual.sh tests/tests/clients/key_formats/files.sh \
 	tests/tests/clients/migration/programs.sh
@@ -135,7 +135,7 @@ test-tokens: deps-test
 	dev/tokens.sh test
 
 # Builds the last commit from a git URL, as a dependency and with `cargo install`, and cuts the power of both. Runs the
-# library's examples while members are killed. Requires root.
+# library's examples while members are killed and cut off. Requires root.
 test-outside: deps-test
 	@dev/deps.sh git system-openssl test-outside
 	dev/outside.sh

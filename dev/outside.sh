@@ -2,7 +2,8 @@
 # Builds the last commit as Cargo does for users of a git URL, without .cargo/config.toml: a program that depends on the
 # library and on the current crate `openssl`, and the installed program. Both are debug builds, which have overflow checks.
 # Each then runs a member through a power failure. A third program has a member without the embedded token.
-# The library's examples are built with the first program, and dev/examples.sh runs them. Requires root.
+# The library's examples are built with the first program, and dev/examples.sh and dev/service.sh run them.
+# Requires root.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [[ $(id -u) -eq 0 ]] || { echo "dev/outside.sh: run this as root" >&2; exit 1; }
@@ -45,7 +46,7 @@ build() {
     cargo install --git "$url" --rev "$commit" --locked keyraft-node --debug --root installed
 
     mkdir -p program/src/bin
-    cp "$checkout"/engine/keyraft/examples/{admin,certificate_authority,envelope,jwt_service,kv,tls_server}.rs program/src/bin
+    cp "$checkout"/engine/keyraft/examples/{admin,certificate_authority,envelope,jwt_service,kv,service,tls_server}.rs program/src/bin
     cp "$checkout"/tests/examples/outside_member.rs program/src/main.rs
     # The versions that the project tests, so that only those of OpenSSL depend on the day.
     cp "$checkout"/Cargo.lock program
@@ -54,12 +55,18 @@ build() {
 name = "outside-member"
 edition = "2024"
 
+# As the recipe for Rust advises.
+[profile.dev.package]
+argon2 = { opt-level = 2 }
+blake2 = { opt-level = 2 }
+
 [dependencies]
 keyraft = { git = "$url", rev = "$commit" }
 aws-lc-rs = { version = "1", default-features = false }
 axum = { version = "0.8", default-features = false, features = ["http1", "tokio"] }
 data-encoding = "2"
 libc = "0.2"
+serde = { version = "1", features = ["derive"] }
 serde_json = "1"
 tokio = { version = "1", features = ["io-util", "macros", "net", "rt-multi-thread", "signal", "time"] }
 tokio-rustls = { version = "0.26", default-features = false }
@@ -176,6 +183,7 @@ address=127.0.0.1:11740
 
 build
 "$checkout"/dev/examples.sh "$CARGO_TARGET_DIR/debug" installed/bin/keyraft
+"$checkout"/dev/service.sh "$CARGO_TARGET_DIR/debug"
 check_hsm_member
 # OpenSSL fails if it reads this file.
 printf 'config_diagnostics = 1\nopenssl_conf = missing\n' >openssl.cnf

@@ -1,7 +1,7 @@
 //! `kv put|get|list|increment|watch NAME SOCKET...` keeps small secrets. `put` reads standard input. For `list` and
 //! `watch`, NAME is a prefix. `increment` loses no update, however many programs run it at once.
 
-use keyraft::{Error, Value, blocking::Group};
+use keyraft::{Value, blocking::Group};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let usage = "usage: kv put|get|list|increment|watch NAME SOCKET...";
@@ -12,14 +12,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "put" => _ = values.put(&name, std::io::read_to_string(std::io::stdin())?)?,
         "get" => print!("{}", text(&values.get(&name)?.ok_or("there is no such value")?)),
         "list" => values.names(&name)?.iter().for_each(|name| println!("{name}")),
-        "increment" => loop {
-            let old = values.get(&name)?.ok_or("put a number first")?;
-            let new = text(&old).trim().parse::<u64>()? + 1;
-            match values.put_if(&name, new.to_string(), old.revision()) {
-                Err(Error::ConditionFailed { .. }) => continue,
-                written => break written.map(|_| println!("{new}"))?,
-            }
-        },
+        "increment" => {
+            let number =
+                |old: Option<&[u8]>| String::from_utf8_lossy(old.unwrap_or(b"0")).trim().parse::<u64>();
+            let new = values.try_update(&name, |old| number(old).map(|old| (old + 1).to_string()))??;
+            println!("{}", text(&new));
+        }
         "watch" => {
             let listing = values.list(&name)?;
             listing.values.iter().for_each(|value| println!("{} = {}", value.name(), text(value)));

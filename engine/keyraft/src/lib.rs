@@ -29,8 +29,8 @@
 //!
 //! **A group without a [recovery key](create_recovery_key) has no backups.**
 //!
-//! The crate's directory `examples` has complete programs, among them a service for JWTs, a TLS server and a certificate
-//! authority.
+//! The crate's directory `examples` has complete programs, among them a service with an election, a service for JWTs, a TLS
+//! server and a certificate authority.
 //!
 //! # Connect, or be a member
 //!

@@ -55,6 +55,34 @@ async fn kv_loses_no_increment_and_its_watch_sees_each() {
     assert!(!kv("get", "shop/orders").output().expect("runs").status.success());
 }
 
+#[test]
+fn service_has_at_most_60_lines() {
+    assert!(include_str!("../../examples/service.rs").lines().count() <= 60);
+}
+
+/// dev/service.sh runs three copies.
+#[test]
+fn service_alone_leads_counts_and_follows_its_configuration() -> Result<(), Box<dyn std::error::Error>> {
+    let (dir, mut service) = (tempfile::tempdir()?, example("service"));
+    service.arg(dir.path().join("a")).arg(doc_group::address());
+    let (_service, mut lines) = start(service.env("SECRET", "a long random secret that all peers share"));
+    let mut wait_for = |mut expected: Vec<&str>| {
+        // The service prints about ten lines a second, for ever.
+        for line in lines.by_ref().take(2000) {
+            expected.retain(|start| !line.starts_with(start));
+            if expected.is_empty() {
+                return;
+            }
+        }
+        panic!("the service has not printed {expected:?}");
+    };
+    wait_for(vec!["greeting hello", "leading ", "wrote ", "counted 1", "counted 2"]);
+    let client = keyraft::blocking::Group::connect([dir.path().join("a/keyraft.sock")])?;
+    client.values().put("config/greeting", r#""welcome""#)?;
+    wait_for(vec!["greeting welcome"]);
+    Ok(())
+}
+
 #[tokio::test]
 async fn admin_sets_up_an_application_and_writes_a_backup() -> Result<(), Box<dyn std::error::Error>> {
     let dir = tempfile::tempdir()?;
