@@ -280,3 +280,15 @@ async fn further_benches(options: &Options) -> Result<(), CommandError> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs etcd, and the programs in KEYRAFT_BENCH_PROGRAMS"]
+    async fn quick_comparison_of_values_gets_only_right_answers() {
+        let options = Options::parse_from(["keyraft-bench", "--quick"]);
+        values::run(&options).await.expect("runs");
+    }
+}
