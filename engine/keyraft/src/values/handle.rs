@@ -1,6 +1,5 @@
 //! Stores, reads and deletes values.
 
-use super::range::list_values;
 use super::value::{Listing, Revision, Value};
 use crate::Error;
 use crate::calls::{Call, Handle, Objects, PartitionClient};
@@ -193,9 +192,7 @@ impl Values {
     /// # Errors
     /// Like [`Values::list`].
     pub async fn names(&self, call: &Call, prefix: &str) -> Result<Vec<String>, Error> {
-        let (rows, _) =
-            read(call, async |objects| list_values(objects, prefix, false, self.consistency).await).await?;
-        Ok(rows.into_iter().map(|row| row.name).collect())
+        self.prefix(prefix).read_names(call).await
     }
 }
 
@@ -209,6 +206,10 @@ pub(super) async fn read<T>(
         error => error,
     })?;
     send(&objects).await.map_err(|error| match error {
+        // The failover's text would blame a request that has only waited.
+        ValueError::Failed(failure) if failure.kind == FailureKind::Suspect => {
+            Error::Unavailable("several members were lost before one answered: try again".into())
+        }
         ValueError::Failed(failure) if is_temporary(&failure) => Error::Unavailable(failure.message),
         error => convert("", error),
     })

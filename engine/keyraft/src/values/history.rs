@@ -25,7 +25,8 @@ pub struct ValueVersion {
 /// # Earlier contents
 ///
 /// A value keeps its last ten contents, with the present one, each for as long as its partition
-/// [keeps deleted keys](Admin::set_keep_deleted). A content with a lifetime or a lease is not kept.
+/// [keeps deleted keys](Admin::set_keep_deleted). A content with a lifetime or a lease is not kept, and when a value
+/// expires, its earlier contents go with it.
 ///
 /// ```
 /// # doc_group::run(async |group| {

@@ -17,7 +17,8 @@ impl Values {
     /// has passed since the last renewal, and never earlier.
     ///
     /// # Errors
-    /// Like [`Values::put_expiring`]. A client has at most 10,000 leases.
+    /// [`Error::Refused`] unless `life` is between one second and one day, or if the client has 10,000 leases in the
+    /// partition. Otherwise like [`Values::put`].
     pub async fn lease(&self, call: &Call, life: Duration) -> Result<Lease, Error> {
         let term = read(call, async |objects| objects.grant_lease(life).await).await?;
         Ok(Lease(Owner::new(self.clone(), Held::Lease(term))))

@@ -4,10 +4,9 @@ use std::ops::{Bound, RangeBounds};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use keyraft_client::domain;
 use keyraft_client::limits::VALUE_NAME_MAX_BYTES;
 use keyraft_client::objects::ValueError;
-use keyraft_client::protocol::{Consistency, ListedValue, NameRange, Position, ValuePage};
+use keyraft_client::protocol::{Consistency, NameRange, Position, ValuePage};
 use keyraft_macros::interface;
 
 use super::handle::{Values, read};
@@ -73,7 +72,7 @@ impl Handle for ValueRange {
 
 #[interface]
 impl ValueRange {
-    /// Reads at most this many values, and at least 1 must be allowed. Without a limit, it reads all.
+    /// Reads at most this many values, instead of all. A limit of 0 is refused.
     #[must_use]
     pub fn limit(self, limit: usize) -> Self {
         Self { query: Query { limit: Some(limit), ..self.query }, ..self }
@@ -102,6 +101,12 @@ impl ValueRange {
         let page = read(call, async |objects| self.query.fetch(objects).await).await?;
         let values = page.values.into_iter().map(Value::of_row).collect::<Result<_, _>>()?;
         Ok(Listing { values, revision: Revision::new(page.revision), has_more: page.next.is_some() })
+    }
+
+    pub(super) async fn read_names(mut self, call: &Call) -> Result<Vec<String>, Error> {
+        self.query.with_data = false;
+        let page = read(call, async |objects| self.query.fetch(objects).await).await?;
+        Ok(page.values.into_iter().map(|row| row.name).collect())
     }
 
     fn continued(mut self, revision: Revision, name: Option<String>) -> Self {
@@ -160,19 +165,6 @@ impl Query {
             }
         }
     }
-}
-
-/// All values whose names begin with `prefix`, and the revision at which they were so.
-#[doc(hidden)]
-pub async fn list_values(
-    objects: &Objects<'_>,
-    prefix: &str,
-    with_data: bool,
-    consistency: Consistency,
-) -> Result<(Vec<ListedValue>, domain::Revision), ValueError> {
-    let query =
-        Query { names: NameRange::Prefix(prefix.into()), after: None, limit: None, with_data, consistency };
-    query.fetch(objects).await.map(|page| (page.values, page.revision))
 }
 
 /// A request includes its start, and excludes its end.
