@@ -315,8 +315,8 @@ impl State {
         let partition = self.partitions.get_mut(&place.partition)?;
         // The entry of a lock is its own lease, and has the same number.
         partition.leases.remove(&content.number);
-        let keeps = partition.keeps_deleted;
-        self.deleted_contents.extend(content.kept().filter(|_| keeps).map(|kept| (place.clone(), kept)));
+        let is_kept = partition.keeps_deleted && content.lifetime.is_none();
+        self.deleted_contents.extend(is_kept.then(|| (place.clone(), content)));
         self.deleted_contents.sort();
         Some(())
     }
@@ -350,8 +350,8 @@ impl State {
                 require(condition.holds(self.contents.get(place).map(|it| it.number.into()), None))?;
             }
             Change::ProtectValue(place, protected) => {
-                let content = self.contents.get_mut(place)?;
-                (content.protected, content.lifetime) = (*protected, content.lifetime.filter(|_| !protected));
+                self.contents.get_mut(place).filter(|it| !protected || it.lifetime.is_none())?.protected =
+                    *protected;
             }
             Change::MoveValue(from, partition) if from.partition != *partition => {
                 let content = self.contents.remove(from).filter(|content| !content.protected)?;

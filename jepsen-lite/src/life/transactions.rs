@@ -20,7 +20,7 @@ use std::time::Duration;
 
 const SHORT_LIFE: Duration = *VALUE_LIFE.start();
 /// No life lasts as long.
-const LONG_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
+const LONG_LIFE: Duration = Duration::from_secs(24 * 3600);
 /// How often a step looks whether a value has expired.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
