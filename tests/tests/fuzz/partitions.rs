@@ -317,7 +317,7 @@ pub fn commands() -> Vec<Command> {
     commands.extend(crate::values::commands());
     commands.extend(crate::approvals::commands());
     commands.extend(of_objects.map(|change| Command::of_objects(request, author(), change)));
-    commands.extend(of_values.map(|change| Command::of_objects(request, author(), change)));
+    commands.extend(of_values.into_iter().map(|change| Command::of_objects(request, author(), change)));
     commands.extend(of_pins.map(|change| Command::of_pin(author(), Role::User, change)));
     commands.extend(management_changes().map(|change| Command::Manage { request, change: Box::new(change) }));
     commands
