@@ -13,8 +13,7 @@ use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_policy::Permit;
 use keyraft_protocol::{ApiResult, Change, LockTurn, NameRange, lock_entry_prefix, lock_of};
-use keyraft_state::{Command, DataObject, LeaseChange, ObjectChange, State};
-use tokio::time::timeout;
+use keyraft_state::{Command, CommandResult, DataObject, LeaseChange, ObjectChange, RequestState, State};
 use tracing::debug;
 
 use super::Values;
@@ -202,18 +201,22 @@ impl Values {
 
     /// False if it has to be repeated.
     async fn expire(&self, due: Vec<(ValueLeaseId, LogIndex)>) -> bool {
-        let mut values: Vec<_> = self.cx.state.read(|state| {
+        let partitions: BTreeMap<_, _> = self.cx.state.read(|state| {
             let values = due.iter().flat_map(|(lease, _)| state.leases().values_of(*lease));
-            values.map(|value| (state.partitions().placement(value).partition, value)).collect()
+            values.map(|value| (value, state.partitions().placement(value).partition)).collect()
         });
-        let result =
-            timeout(limits::ATTEMPT, self.cx.propose(Command::ExpireLeases(self.cx.clock.unix(), due))).await;
-        if let Ok(Err(failure)) = &result {
-            debug!(%failure, "the expiry of leases is repeated");
+        let proposal = self.cx.propose(Command::ExpireLeases(self.cx.clock.unix(), due));
+        match self.cx.run_until(self.cx.clock.now() + limits::OVERALL, proposal).await {
+            Ok(CommandResult::Request(RequestState::Value(ValueOutcome::Committed { objects, .. }))) => {
+                let placed = |value| Some((*partitions.get(&value)?, value));
+                self.audit
+                    .audit_expiry("value expire", objects.into_iter().flatten().filter_map(placed).collect());
+                true
+            }
+            result => {
+                result.inspect_err(|failure| debug!(%failure, "the expiry of leases is repeated")).is_ok()
+            }
         }
-        self.cx.state.read(|state| values.retain(|(_, value)| state.object(*value).is_none()));
-        self.audit.audit_expiry("value expire", values);
-        matches!(result, Ok(Ok(_)))
     }
 }
 

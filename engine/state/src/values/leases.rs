@@ -188,8 +188,7 @@ impl LeaseChange {
             }
             Self::End(id, at) if state.may_end_lease(author, id) => {
                 let effects = state.end_lease(id, at)?;
-                let objects = effects.objects.iter().copied().map(Some).collect();
-                (ValueOutcome::Committed { revision: state.revisions.at(state.applied), objects }, effects)
+                (state.ended(&effects.objects), effects)
             }
             Self::End(id, _) => (ValueOutcome::NoLease(id), Effects::default()),
         };
@@ -264,7 +263,7 @@ impl State {
         Effects { outcome: CommandResult::Request(RequestState::Value(outcome)), ..Effects::default() }
     }
 
-    /// Ends the leases that were not renewed since the named entries.
+    /// Ends the leases that were not renewed since the named entries. The result has their values, if there are any.
     pub(crate) fn expire_leases(&mut self, at: UnixMillis, due: &[(ValueLeaseId, LogIndex)]) -> Effects {
         let mut objects = Vec::new();
         for (id, renewed) in due {
@@ -272,10 +271,17 @@ impl State {
                 objects.extend(self.end_lease(*id, at).into_iter().flat_map(|effects| effects.objects));
             }
         }
-        if !objects.is_empty() {
-            self.deleted.mark_expired(self.applied);
+        if objects.is_empty() {
+            return Effects::default();
         }
-        Effects { objects, ..Effects::default() }
+        self.deleted.mark_expired(self.applied);
+        let outcome = CommandResult::Request(RequestState::Value(self.ended(&objects)));
+        Effects { outcome, objects, ..Effects::default() }
+    }
+
+    fn ended(&self, values: &[ObjectId]) -> ValueOutcome {
+        let objects = values.iter().copied().map(Some).collect();
+        ValueOutcome::Committed { revision: self.revisions.at(self.applied), objects }
     }
 
     /// By the invariants, nothing refuses the deletion of its values.
