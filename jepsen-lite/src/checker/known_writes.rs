@@ -99,6 +99,8 @@ pub struct Name<'a> {
     pub calls: BTreeMap<Option<u64>, Vec<&'a Record>>,
     /// True if it was put with a lifetime or a lease.
     pub expires: bool,
+    /// Watches have shown all its writes after the first revision of each pair, and up to the second.
+    watched: Vec<(u64, u64)>,
 }
 
 impl Name<'_> {
@@ -113,14 +115,18 @@ impl Name<'_> {
         if let Some(revision) = revision {
             return revision <= last && self.between(revision, first).next().is_none();
         }
-        let is_delete_between = |call: &&Record| match call.ending {
-            Ending::Written(revision) => first < revision && revision <= last,
-            // Nobody may have seen its revision.
-            _ => true,
+        let Some((put, Some(_))) = self.seen.range(..=first).next_back() else { return true };
+        let deletes = self.calls.get(&None).map_or(&[][..], Vec::as_slice);
+        let is_seen = || self.between(first, last).any(|(_, content)| content.is_none());
+        // A delete without an answer may have a revision that nobody has seen, but not where a watch would have shown it.
+        let may_be_unseen = || {
+            !self.watched.iter().any(|(after, up_to)| after <= put && last <= *up_to)
+                && self.seen.values().filter(|content| content.is_none()).count() < deletes.len()
         };
-        let mut deletes = self.calls.get(&None).into_iter().flatten();
-        self.seen.range(..=first).next_back().is_none_or(|(_, content)| content.is_none())
-            || deletes.any(|call| call.called < answered && is_delete_between(call))
+        deletes.iter().filter(|call| call.called < answered).any(|call| match call.ending {
+            Ending::Written(revision) => first < revision && revision <= last,
+            _ => is_seen() || may_be_unseen(),
+        })
     }
 }
 
@@ -161,6 +167,10 @@ impl<'a> KnownWrites<'a> {
                 }
             }
         }
+        for (prefix, after, up_to) in watched_spans(calls) {
+            let under = known.names.iter_mut().filter(|(name, _)| name.starts_with(prefix));
+            under.for_each(|(_, name)| name.watched.push((after, up_to)));
+        }
         known
     }
 
@@ -185,6 +195,23 @@ impl<'a> KnownWrites<'a> {
         let row_of = |name: &String| rows.iter().find(|row| row.name == *name).cloned();
         names.into_iter().map(|(name, writes)| (name, writes, row_of(name))).collect()
     }
+}
+
+/// The prefixes that were watched without a gap, each after one revision and up to another.
+fn watched_spans(calls: &[Record]) -> Vec<(&str, u64, u64)> {
+    let mut spans = Vec::from_iter(calls.iter().filter_map(|call| match (call.op, &call.ending) {
+        (Op::Watch { after, .. }, Ending::Page { revision, .. }) => {
+            Some((call.name.as_str(), after, *revision))
+        }
+        _ => None,
+    }));
+    spans.sort_unstable();
+    spans.dedup_by(|next, span| {
+        let continues = next.0 == span.0 && next.1 <= span.2;
+        span.2 = if continues { span.2.max(next.2) } else { span.2 };
+        continues
+    });
+    spans
 }
 
 /// The highest revision in the answers of some calls, at each event.

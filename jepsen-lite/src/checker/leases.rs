@@ -5,7 +5,7 @@ use super::known_writes::{KnownWrites, complaint, shown_rows};
 use crate::history::Record;
 use crate::op::{Call, Condition, Ending, Op};
 use keyraft_protocol::lock_of;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The lock that a transaction requires, and the token with which it does.
 pub fn required_lock(call: &Call) -> Option<(&str, u64)> {
@@ -57,7 +57,7 @@ fn shown_as_gone(call: &Record, writes: &KnownWrites<'_>) -> Vec<String> {
 }
 
 /// Unless its owner ends it, nobody sees a lease or its values gone before its lifetime has passed since the start of the last
-/// confirmed put or renewal. After the faults, all of them go.
+/// confirmed put or renewal. The values of a lease go under one revision, and after the faults, all values go.
 pub fn expiry(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
     let (mut promises, releases) = (BTreeMap::<&str, u64>::new(), releases(writes));
     for call in writes.calls {
@@ -76,6 +76,19 @@ pub fn expiry(run: &Analysis<'_>, writes: &KnownWrites<'_>) -> Finding {
                 let why = format!("shows that '{name}' is gone {} ms early", (until - now) / 1_000_000);
                 complaints.push(complaint(run, call, &why));
             }
+        }
+    }
+    for call in writes.calls.iter().filter(|call| call.key.is_some() && call.ending.is_ok()) {
+        let deletion = |(name, _): &(String, _)| {
+            writes.names[name]
+                .seen
+                .iter()
+                .find(|(_, content)| content.is_none())
+                .map(|(revision, _)| revision)
+        };
+        let deletions = BTreeSet::from_iter(call.writes.iter().map(deletion));
+        if deletions.len() > 1 {
+            complaints.push(complaint(run, call, &format!("has values that go apart, at {deletions:?}")));
         }
     }
     let last_listings = || writes.calls.iter().rev().filter(|call| call.is_final);
@@ -192,6 +205,23 @@ mod tests {
         };
         renewed(unknown()).assert_passes();
         renewed(Done).assert_says("is gone 3 ms early");
+    }
+
+    #[test]
+    fn values_of_a_lease_go_together() {
+        let both = transaction(&[], &[("t/1/x", Some(1)), ("t/1/y", Some(1))]);
+        let watched = |rows: &[_]| {
+            let (put, watch) = (
+                Call { writes: both.writes.clone(), ..put(1, Some(7)).0 },
+                Op::Watch { after: 10, waits: true },
+            );
+            let (grant, watch) = ((about(Op::GrantLease, 1), Done), Call::new(watch, "", None));
+            check_values(expiry, &[grant, (put, Written(10)), (watch, page(rows, 30))])
+        };
+        let x = ("t/1/x", 20, None);
+        watched(&[x, ("t/1/y", 20, None)]).assert_passes();
+        watched(&[x, ("t/1/y", 30, None)]).assert_says("go apart");
+        watched(&[x]).assert_says("go apart");
     }
 
     #[test]

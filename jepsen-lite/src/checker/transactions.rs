@@ -78,6 +78,20 @@ mod tests {
     }
 
     #[test]
+    fn delete_without_an_answer_explains_one_absence() {
+        let delete = (Call::new(Op::WriteValue(None, Condition::Always), "a", None), unknown());
+        let create =
+            |number, revision| (transaction(&[("a", Absent)], &[("a", Some(number))]), Written(revision));
+        let watch =
+            |rows, up_to| (Call::new(Op::Watch { after: 10, waits: true }, "", None), page(rows, up_to));
+        let seen = watch(&[("a", 15, None)], 15);
+        after_puts(&[delete.clone(), seen.clone(), create(2, 20)]).assert_passes();
+        after_puts(&[delete.clone(), seen, create(2, 20), create(3, 30)]).assert_says("'a' was not Absent");
+        after_puts(&[delete, create(2, 20), watch(&[("a", 20, Some(2))], 20)])
+            .assert_says("'a' was not Absent");
+    }
+
+    #[test]
     fn transaction_is_decided_after_all_that_was_seen() {
         let (put, check) = ((skewed("a", 2), Written(20)), |at| transaction(&[("a", Revision(at))], &[]));
         after_puts(&[put.clone(), (check(20), Written(20))]).assert_passes();

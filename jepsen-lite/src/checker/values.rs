@@ -421,6 +421,10 @@ mod tests {
         let (x, y) = (("t/1/x", 50, None), ("t/1/y", 50, None));
         assert_eq!(after_puts(&[put.clone(), (watch(40), page(&[x, y], 50))]), NONE);
         assert_eq!(after_puts(&[put.clone(), (watch(40), page(&[x, ("t/1/x", 60, None)], 60))]), [REVISIONS]);
+        let gone = (Call::new(Op::ListValues { local: false }, "t/", None), page(&[], 50));
+        let quiet = |after, up_to| (watch(after), page(&[], up_to));
+        assert_eq!(after_puts(&[put.clone(), quiet(40, 45), quiet(46, 50), gone.clone()]), NONE);
+        assert_eq!(after_puts(&[put.clone(), quiet(40, 45), quiet(45, 50), gone]), [LISTINGS]);
         let end = (Call::new(Op::EndLease, "t/1/", None), Written(50));
         assert_eq!(after_puts(&[put.clone(), end.clone(), (watch(40), page(&[x, y], 50))]), NONE);
         assert_eq!(after_puts(&[put, end, (watch(40), page(&[x], 50))]), [WATCHES]);

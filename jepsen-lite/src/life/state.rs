@@ -312,10 +312,7 @@ impl State {
 
     fn delete_value(&mut self, place: &Place) -> Option<()> {
         let content = self.contents.remove(place).filter(|content| !content.protected)?;
-        let partition = self.partitions.get_mut(&place.partition)?;
-        // The entry of a lock is its own lease, and has the same number.
-        partition.leases.remove(&content.number);
-        let is_kept = partition.keeps_deleted && content.lifetime.is_none();
+        let is_kept = self.partitions.get(&place.partition)?.keeps_deleted && content.lifetime.is_none();
         self.deleted_contents.extend(is_kept.then(|| (place.clone(), content)));
         self.deleted_contents.sort();
         Some(())

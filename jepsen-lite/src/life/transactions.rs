@@ -73,7 +73,11 @@ impl Life<'_> {
         let Some(output) = self.value_command(caller.at, change, line)? else { return Ok(false) };
         let revision = Revision(output["revision"].as_u64().unwrap_or_default());
         for name in names {
-            self.note_write(caller.partition, (revision, name.to_string(), Some(number)));
+            self.note_write(
+                caller.partition,
+                (revision, name.to_string(), Some(number)),
+                matches!(change, Change::PutExpiring(..)),
+            );
         }
         Ok(true)
     }
@@ -169,13 +173,14 @@ impl Life<'_> {
         self.certain_state()
     }
 
-    /// `value delete` for a prefix, or for `all` values.
+    /// `value delete` for a prefix, or for `all` values. It leaves the entries of locks alone.
     pub fn delete_values(&mut self, step: &Step, prefix: &str) -> Checked {
         let caller = Caller::of(step, None);
         let Some(state) = self.listed_state(caller.at) else { return Ok(()) };
         let (option, prefix) = if prefix == "all" { ("--all", "") } else { ("--prefix", prefix) };
-        let names = state.contents_in(caller.partition).into_keys().filter(|name| name.starts_with(prefix));
-        let deletes = Vec::from_iter(names.map(|name| write(caller.place(&name), None)));
+        let mut names = state.contents_in(caller.partition);
+        names.retain(|name, number| name.starts_with(prefix) && *name != lock_name(*number));
+        let deletes = Vec::from_iter(names.keys().map(|name| write(caller.place(name), None)));
         if deletes.is_empty() {
             return Ok(());
         }
@@ -281,7 +286,7 @@ impl Life<'_> {
         };
         match self.predicted_call(caller, Change::Transact(vec![holds, put]), transact)? {
             Some(revision) => {
-                self.note_write(&partition, (revision, name.into(), Some(content)));
+                self.note_write(&partition, (revision, name.into(), Some(content)), !is_lock);
                 self.count(if is_lock { "writes with a lock" } else { "writes with a lease" });
             }
             None if is_lock && is_foreign => self.count("locks of an earlier epoch refused"),

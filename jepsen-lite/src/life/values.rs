@@ -143,7 +143,7 @@ impl Life<'_> {
             }
         };
         if let Some(revision) = written {
-            self.note_write(caller.partition, (revision, name.into(), content));
+            self.note_write(caller.partition, (revision, name.into(), content), false);
         } else if matches!(condition, Condition::Revision(_)) {
             self.count("earlier revisions refused");
         }
@@ -156,10 +156,10 @@ impl Life<'_> {
         self.values.approvers.contents.get_mut().clear();
     }
 
-    /// An acknowledged write, which `status` and the partition's watch have to show.
-    pub fn note_write(&mut self, partition: &str, write: Write) {
+    /// An acknowledged write, which the partition's watch has to show. So does `status`, unless the value `expires`.
+    pub fn note_write(&mut self, partition: &str, write: Write, expires: bool) {
         self.count("values written");
-        self.has_newer_values = write.2.map(|_| true);
+        self.has_newer_values = write.2.filter(|_| !expires).map(|_| true);
         if let Some(watch) = self.watches.get_mut(partition) {
             watch.due.push(write);
         }
