@@ -89,7 +89,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use task::WriteStatus;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 
 /// What requests share with the task that writes the audit log.
 pub(crate) struct AuditLog {
@@ -104,8 +104,7 @@ pub(crate) struct AuditLog {
     fingerprints: fingerprints::Fingerprints,
     keys_in_use: RwLock<uses::KeysInUse>,
     value_reads: Mutex<reads::ValueReads>,
-    /// A transaction takes a permit for each write, so that the queue has room for the results of all that have begun.
-    parts: Arc<Semaphore>,
+    room: task::queue::TransactionRoom,
     /// The list of members that this process has recorded last.
     member_list: Mutex<Option<Record>>,
     /// What the local commands that are connected claim about the person behind sudo.
@@ -153,7 +152,7 @@ impl AuditLog {
             fingerprints: fingerprints::Fingerprints::new(cx.clone(), keys),
             keys_in_use: RwLock::default(),
             value_reads: Mutex::default(),
-            parts: Arc::new(Semaphore::new(keyraft_core::limits::AUDIT_PARTS_MAX)),
+            room: Default::default(),
             member_list: Mutex::default(),
             sudo_users: Mutex::default(),
             queue: Mutex::default(),

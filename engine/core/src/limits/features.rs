@@ -60,7 +60,9 @@ pub const AUDIT_READS_MAX: usize = 16_384;
 /// The revisions of one value whose first read by a caller gets a record in one period.
 pub const AUDIT_READ_REVISIONS_MAX: usize = 10;
 /// The writes of the transactions that one member has begun to record. Further transactions wait.
-pub const AUDIT_PARTS_MAX: usize = AUDIT_QUEUE_MAX / 8;
+pub const AUDIT_WRITES_MAX: usize = AUDIT_QUEUE_MAX / 4;
+/// The same for one partition.
+pub const AUDIT_SHARE_WRITES_MAX: usize = 4 * TRANSACTION_STEPS_MAX;
 /// A shorter MAC gets no hash in its record, because trying all values would find it, bytes.
 pub const AUDIT_SIGNATURE_MIN_BYTES: usize = 16;
 

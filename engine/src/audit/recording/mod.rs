@@ -24,7 +24,6 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{AuditLog, Class, Record, share};
 use crate::audit;
-use crate::context::internal;
 use crate::telemetry::step_ended;
 use fingerprints::UnknownKey;
 use reads::Reader;
@@ -41,7 +40,7 @@ pub struct AuditedRequest {
     values: Option<ValueRequest>,
     requested: Option<(String, Option<u32>)>,
     /// Keeps room in the queue for the results of a transaction.
-    room: Option<OwnedSemaphorePermit>,
+    room: Option<[OwnedSemaphorePermit; 2]>,
     is_approved: bool,
     partition: PartitionId,
     attempted: Option<(&'static str, Option<ObjectId>)>,
@@ -78,10 +77,9 @@ impl AuditLog {
             if *class == Class::Change {
                 let until = self.cx.clock.now() + request.time_left();
                 step_ended("receive");
-                if let Ok(parts @ 2..) = u32::try_from(record.parts.len()) {
-                    let permit =
-                        async { self.parts.clone().acquire_many_owned(parts).await.map_err(internal) };
-                    room = Some(self.cx.run_until(until, Box::pin(permit)).await?);
+                if record.parts.len() > 1 {
+                    let taken = self.room.take(record.share.clone(), record.parts.len());
+                    room = Some(self.cx.run_until(until, Box::pin(taken)).await?);
                 }
                 let position = self.enqueue_intent(record);
                 if generates_key(request) && !self.stops_without_audit() {
@@ -212,7 +210,7 @@ impl AuditLog {
     /// Ends the period in which repeated reads of values are counted.
     pub(super) fn record_repeated_reads(&self) {
         let reads = std::mem::take(&mut *self.value_reads.lock());
-        reads.into_records().for_each(|record| _ = self.enqueue_record(Class::Use, record));
+        reads.into_records().into_iter().for_each(|record| _ = self.enqueue_record(Class::Use, record));
     }
 
     /// Takes the values that a caller does not get out of its answer, and records the others.

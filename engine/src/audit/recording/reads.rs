@@ -1,7 +1,7 @@
 //! Decides which reads of values get a record, and counts the others (pure).
 //!
 //! A program may read its configuration for every request. So only a caller's first read of a content gets a record. At
-//! the end of each period, one more record for each caller and value says how often it was read again.
+//! the end of each period, further records say how often each caller has read each value again.
 
 use super::values::add_revision;
 use crate::audit::Record;
@@ -9,7 +9,7 @@ use crate::audit::chain::record::bounded;
 use crate::audit::recording::requests::describe_values;
 use crate::audit::recording::uses::share_of;
 use keyraft_core::domain::{ObjectId, Revision};
-use keyraft_core::limits::{AUDIT_READ_REVISIONS_MAX, AUDIT_READS_MAX};
+use keyraft_core::limits::{AUDIT_READ_REVISIONS_MAX, AUDIT_READS_MAX, VALUE_PAGE_MAX};
 use keyraft_protocol::DisclosedContent;
 use std::collections::BTreeMap;
 
@@ -120,14 +120,27 @@ impl ValueReads {
         self.entries >= AUDIT_READS_MAX
     }
 
-    /// The records of the reads that were only counted.
-    pub(super) fn into_records(self) -> impl Iterator<Item = Record> {
-        self.readers.into_iter().flat_map(|(reader, values)| {
-            values.into_iter().filter_map(move |(object, reads)| {
-                let record = reader.record(reads.label, vec![object], reads.repeated?);
-                Some(record.with_detail(format!("{} more times", reads.repeats)).with("count", reads.repeats))
-            })
-        })
+    /// The records of the reads that were only counted. Values that were read equally often share one, as in a listing,
+    /// unless the caller has read several of their revisions.
+    pub(super) fn into_records(self) -> Vec<Record> {
+        let mut records = Vec::new();
+        for (reader, values) in self.readers {
+            let mut alike = BTreeMap::<_, Vec<_>>::new();
+            for (object, reads) in values.into_iter().filter(|(_, reads)| reads.repeats > 0) {
+                let own = (reads.recorded.len() > 1).then_some(object);
+                alike.entry((reads.repeats, own)).or_default().push((object, reads));
+            }
+            for part in alike.values().flat_map(|all| all.chunks(VALUE_PAGE_MAX)) {
+                let revisions = part.iter().filter_map(|(_, reads)| reads.repeated).flat_map(<[_; 2]>::from);
+                let Some(span) = revisions.fold(None, widen) else { continue };
+                let (first, objects) = (&part[0].1, part.iter().map(|(object, _)| *object).collect());
+                let record = reader.record(first.label.clone(), objects, span);
+                records.push(
+                    record.with_detail(format!("{} more times", first.repeats)).with("count", first.repeats),
+                );
+            }
+        }
+        records
     }
 }
 
@@ -198,6 +211,21 @@ mod tests {
         assert_eq!(
             watch(false)[9..],
             ["web [7] revision 10", "web [7] from revision 11, revision 100, 90 more times"]
+        );
+    }
+
+    #[test]
+    fn repeated_listing_has_two_records_for_each_page() {
+        let (mut log, values) = (Log::default(), Vec::from_iter((1..=1000).map(|object| (object, object))));
+        for page in (0..3).flat_map(|_| values.chunks(VALUE_PAGE_MAX)) {
+            log.read("web", page);
+        }
+        let records = log.end();
+        assert_eq!(records.len(), 8);
+        assert!(
+            records[7].ends_with("999, 1000] from revision 769, revision 1000, 2 more times"),
+            "{}",
+            records[7]
         );
     }
 

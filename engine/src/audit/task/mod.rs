@@ -2,7 +2,7 @@
 
 pub(crate) mod fetch; // sends the files to operators
 pub(crate) mod hand_over; // copies the logs of members that leave or have left
-pub(crate) mod queue; // records that wait for the disk (pure)
+pub(crate) mod queue; // records that wait for the disk
 pub(crate) mod search; // searches a log for a limited operator
 
 use std::fs::File;

@@ -1,8 +1,15 @@
 //! Records that wait for the disk. They stay here while it is full, and those that do not fit are counted.
 
 use crate::audit::chain::record::{Class, Outcome, Record};
-use keyraft_core::limits::{AUDIT_BATCH_MAX, AUDIT_QUEUE_MAX, AUDIT_SHARE_RESERVE};
+use crate::context::internal;
+use keyraft_core::limits::{
+    AUDIT_BATCH_MAX, AUDIT_QUEUE_MAX, AUDIT_SHARE_RESERVE, AUDIT_SHARE_WRITES_MAX, AUDIT_WRITES_MAX,
+};
+use keyraft_protocol::ApiResult;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The action of the record that stands for those that did not fit.
 pub(crate) const RECORDS_LOST: &str = "records lost";
@@ -71,5 +78,47 @@ impl Queue {
             self.accepted += 1;
         }
         lost.values().sum()
+    }
+}
+
+/// A transaction takes a permit for each write, so that the queue has room for the results of all that have begun. One
+/// share can only take a small part of them.
+pub(crate) struct TransactionRoom {
+    all: Arc<Semaphore>,
+    shares: Mutex<BTreeMap<Option<String>, Arc<Semaphore>>>,
+}
+
+impl Default for TransactionRoom {
+    fn default() -> Self {
+        Self { all: Arc::new(Semaphore::new(AUDIT_WRITES_MAX)), shares: Mutex::default() }
+    }
+}
+
+impl TransactionRoom {
+    pub async fn take(&self, share: Option<String>, writes: usize) -> ApiResult<[OwnedSemaphorePermit; 2]> {
+        let of_share = {
+            let mut shares = self.shares.lock();
+            shares.retain(|_, permits| Arc::strong_count(permits) > 1);
+            shares.entry(share).or_insert_with(|| Arc::new(Semaphore::new(AUDIT_SHARE_WRITES_MAX))).clone()
+        };
+        let writes = u32::try_from(writes).map_err(internal)?;
+        let of_share = of_share.acquire_many_owned(writes).await.map_err(internal)?;
+        Ok([of_share, self.all.clone().acquire_many_owned(writes).await.map_err(internal)?])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[test]
+    fn transactions_of_one_partition_wait_only_for_each_other() {
+        let room = TransactionRoom::default();
+        let take = |share: &str| room.take(Some(share.into()), 128).now_or_never().and_then(Result::ok);
+        let taken = Vec::from_iter((0..1000).map_while(|_| take("web")));
+        assert_eq!((taken.len(), take("ca").is_some()), (AUDIT_SHARE_WRITES_MAX / 128, true));
+        drop(taken);
+        assert!(take("web").is_some());
     }
 }
