@@ -13,7 +13,9 @@ use prost::Message;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
@@ -163,6 +165,7 @@ struct MoveLeaderRequest {
 }
 
 /// A client with its own connection.
+#[derive(Clone)]
 pub struct Client(Channel);
 
 impl Client {
@@ -372,13 +375,22 @@ impl Etcd {
     }
 
     /// A client of a member.
-    pub async fn connect(&self, index: usize) -> Result<Client, CommandError> {
-        let endpoint = Endpoint::from_shared(self.members[index].url.clone()).map_err(etcd_error)?;
-        let channel = match self.tls.clone() {
-            Some(tls) => endpoint.connect_with_connector(tls).await,
-            None => endpoint.tcp_nodelay(true).connect().await,
-        };
-        channel.map(Client).map_err(etcd_error)
+    pub fn connect(&self, index: usize) -> BoxFuture<'static, Result<Client, CommandError>> {
+        let (url, tls) = (self.members[index].url.clone(), self.tls.clone());
+        Box::pin(async move {
+            let endpoint = Endpoint::from_shared(url).map_err(etcd_error)?;
+            let channel = match tls {
+                Some(tls) => endpoint.connect_with_connector(tls).await,
+                None => endpoint.tcp_nodelay(true).connect().await,
+            };
+            channel.map(Client).map_err(etcd_error)
+        })
+    }
+
+    /// The same, but its connection is read on any core, and not by the caller's thread.
+    pub async fn connect_in_background(&self, index: usize) -> Result<Client, CommandError> {
+        static THREADS: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().expect("threads can be started"));
+        THREADS.spawn(self.connect(index)).await.map_err(etcd_error)?
     }
 
     /// Connected clients of all members except one.

@@ -31,7 +31,7 @@ struct Case {
 }
 
 /// The gets follow the writes, whose contents they check.
-fn cases() -> [Case; 12] {
+fn cases() -> [Case; 13] {
     let case = |what, operation, callers, calls, has_goal| Case { what, operation, callers, calls, has_goal };
     [
         case("puts", Operation::Put, CALLERS_MAX, 3_000, true),
@@ -42,8 +42,9 @@ fn cases() -> [Case; 12] {
         case("linearizable gets", Operation::Get, 1, 2_000, false),
         case("local gets", Operation::LocalGet, CALLERS_MAX, 8_000, false),
         case("local gets", Operation::LocalGet, 1, 2_000, false),
-        case("lock hand-overs", Operation::Lock, CALLERS_MAX, 200, true),
-        case("lock hand-overs", Operation::Lock, 2, 200, true),
+        case("lock hand-overs", Operation::Lock, CALLERS_MAX, 160, true),
+        case("lock hand-overs", Operation::Lock, 2, 40, true),
+        case("locks and releases without a wait", Operation::Lock, 1, 300, false),
         case("from a put to 100 watchers in one program", Operation::Watch(1), 1, 50, true),
         case("from a put to 100 watchers in 100 programs", Operation::Watch(WATCHERS), 1, 50, true),
     ]

@@ -46,7 +46,13 @@ enum Members {
     /// The callers share one handle, which selects the members and has a pool of connections.
     Keyraft { group: Group, values: Values, client_file: PathBuf, watching: RefCell<Vec<Values>> },
     /// Each caller has a connection of its own to the leader, and a lease for its locks.
-    Etcd { etcd: Etcd, leader: usize, clients: Vec<etcd::Client>, leases: Vec<i64> },
+    Etcd {
+        etcd: Etcd,
+        leader: usize,
+        clients: Vec<etcd::Client>,
+        leases: Vec<i64>,
+        watching: RefCell<Vec<etcd::Client>>,
+    },
 }
 
 /// Three members, their clients, and what they should contain.
@@ -76,7 +82,11 @@ impl Store {
             clients.push(client);
         }
         let name = format!("etcd {}{}", etcd.version, if etcd.has_tls() { "" } else { " without TLS" });
-        Ok(Self { name, members: Members::Etcd { etcd, leader, clients, leases }, model: RefCell::default() })
+        Ok(Self {
+            name,
+            members: Members::Etcd { etcd, leader, clients, leases, watching: RefCell::default() },
+            model: RefCell::default(),
+        })
     }
 
     /// The index of the leader. An error if the callers of etcd are not connected to it any more.
@@ -178,13 +188,12 @@ impl Store {
         }
     }
 
-    /// Begins the watches of a round. A program is a client with connections of its own.
+    /// Begins the watches of a round. A program is a client with connections of its own, and stays for later rounds.
     async fn watch(&self, programs: usize) -> Result<Vec<Source>, CommandError> {
         let (mut sources, each) = (Vec::new(), WATCHERS / programs);
         for program in 0..programs {
             match &self.members {
                 Members::Keyraft { client_file, watching, .. } => {
-                    // They stay, because a login takes long.
                     if watching.borrow().len() == program {
                         watching.borrow_mut().push(connect(client_file)?);
                     }
@@ -194,8 +203,13 @@ impl Store {
                         sources.push(Source::Keyraft(Box::new(watch)));
                     }
                 }
-                Members::Etcd { etcd, leader, .. } => {
-                    let stream = etcd.connect(*leader).await?.watch(WATCHED.into(), each).await?;
+                Members::Etcd { etcd, leader, watching, .. } => {
+                    if watching.borrow().len() == program {
+                        let client = etcd.connect_in_background(*leader).await?;
+                        watching.borrow_mut().push(client);
+                    }
+                    let client = watching.borrow()[program].clone();
+                    let stream = client.watch(WATCHED.into(), each).await?;
                     sources.push(Source::Etcd(stream, each));
                 }
             }
