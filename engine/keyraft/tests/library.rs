@@ -19,6 +19,8 @@ mod key_identity;
 mod key_rings;
 #[path = "library/locks.rs"]
 mod locks;
+#[path = "library/lost_answers.rs"]
+mod lost_answers;
 #[path = "library/member_settings.rs"]
 mod member_settings;
 #[path = "library/mirrors.rs"]

@@ -9,6 +9,7 @@ use super::values::{Caller, shown_content};
 use super::view::UNKNOWN;
 use crate::op::{Call, Condition, Ending, Op};
 use crate::workload::values::send;
+use keyraft_client::objects::LockRequest;
 use keyraft_core::domain::Revision;
 use keyraft_core::limits::VALUE_LIFE;
 use keyraft_node::exit::Exit;
@@ -241,7 +242,8 @@ impl Life<'_> {
                 return Ok((objects.grant_lease(LONG_LIFE).await?, None));
             }
             let data = SecretBytes(number.to_string().into_bytes().into());
-            objects.contend_for_lock(&name, data, LONG_LIFE).await.map(|holder| (holder.lease, Some(holder)))
+            let mut request = LockRequest::new(&name, data, LONG_LIFE);
+            objects.contend_for_lock(&mut request).await.map(|holder| (holder.lease, Some(holder)))
         };
         self.begin_write();
         // After a rollback, the new lease may get the id of the last one.

@@ -5,7 +5,7 @@ use crate::history::{Event, Process};
 use crate::op::{Call, Condition, Ending, Op, Row, WorkloadConfig};
 use crate::rng::Rng;
 use keyraft_client::failover::{GroupClient, Io};
-use keyraft_client::objects::{Contender, LeaseTerm, ObjectClient, SendRequest, ValueError};
+use keyraft_client::objects::{Contender, LeaseTerm, LockRequest, ObjectClient, SendRequest, ValueError};
 use keyraft_core::clock::{BootTime, Clock};
 use keyraft_core::domain::{Expiry, Revision, ValueLeaseId};
 use keyraft_protocol::{
@@ -264,7 +264,8 @@ impl<I: Io, R: Fn(Event)> ValueWorker<I, R> {
             let (number, life_ms) = (next_number(calls), [1000, 1000, 2000][self.rng.below(3) as usize]);
             self.begin(&Call { life_ms, ..Call::new(Op::Contend(number), LOCK, None) });
             let life = Duration::from_millis(life_ms);
-            let joined = self.objects.contend_for_lock(LOCK, data_of(number), life).await;
+            let joined =
+                self.objects.contend_for_lock(&mut LockRequest::new(LOCK, data_of(number), life)).await;
             let entry = |it: Contender| Row { name: it.entry, revision: it.token.0, content: Some(number) };
             self.end(joined.clone().map(|contender| Ending::Found(Some(entry(contender)))));
             let Ok(mut contender) = joined else { continue };
@@ -431,7 +432,10 @@ pub async fn send(objects: &ObjectClient<impl SendRequest>, call: &Call) -> Resu
             Ending::Written(objects.transact(&transaction_of(call)).await?.revision.0)
         }
         Op::Transact { until_decided: true } => {
-            Ending::Written(objects.transact_until_decided(&transaction_of(call), PATIENCE).await?.revision.0)
+            let end = Clock.now() + PATIENCE;
+            Ending::Written(
+                objects.transact_until_decided(&transaction_of(call), || Clock.now() < end).await?.revision.0,
+            )
         }
         Op::GrantLease => Ending::Number(Some(objects.grant_lease(life).await?.id.0)),
         Op::RenewLease => {

@@ -2,7 +2,7 @@
 
 use crate::harness::*;
 use crate::values::{put, read, restart_without_history, shown, watch};
-use keyraft_client::objects::{Contender, ValueError};
+use keyraft_client::objects::{Contender, LockRequest, ValueError};
 use keyraft_core::domain::{Expiry, Revision};
 use keyraft_core::limits::*;
 use keyraft_core::mutant::Mutant;
@@ -123,7 +123,8 @@ fn later_page_has_the_revision_of_the_first_at_a_restarted_member() {
 }
 
 fn contend(group: &mut Group, member: usize) -> Contender {
-    at!(group, member, |objects| objects.contend_for_lock("l", secret(""), LIFE)).expect("joins the queue")
+    let mut request = LockRequest::new("l", secret(""), LIFE);
+    at!(group, member, |objects| objects.contend_for_lock(&mut request)).expect("joins the queue")
 }
 
 fn holds(group: &mut Group, contender: &mut Contender, wait: Duration) -> Result<bool, ValueError> {

@@ -292,14 +292,17 @@ impl fmt::Display for GroupCallError {
                  again",
             ),
             Self::SuspectRequest(mechanism) => {
-                let mechanism = mechanism
-                    .map_or_else(|| "no mechanism".into(), |number| format!("mechanism {number:#x}"));
-                write!(
-                    f,
-                    "{} members were lost during a call with {mechanism}, which may be the reason: it is \
-                     not tried at another one. See their logs for KR1608",
-                    limits::MEMBERS_LOST_PER_REQUEST
-                )
+                write!(f, "{} members were lost during a call", limits::MEMBERS_LOST_PER_REQUEST)?;
+                match mechanism {
+                    Some(number) => write!(
+                        f,
+                        " with mechanism {number:#x}, which may be the reason: it is not tried at another one. See \
+                         their logs for KR1608"
+                    ),
+                    None => f.write_str(
+                        ", so it has no answer. Unless they were stopped, see their logs for KR1608",
+                    ),
+                }
             }
         }
     }

@@ -20,7 +20,7 @@ pub use keyraft_protocol::ObjectRow;
 pub use mechanism::{NamedMechanism, Purpose};
 pub use slot_calls::{SharedSecret, StepSender};
 pub use template::{NewObject, of_public_key};
-pub use value_leases::{Contender, LeaseTerm};
+pub use value_leases::{Contender, LeaseTerm, LockRequest};
 pub use values::{Committed, ValueError};
 
 use crate::failover::{GroupCallError, GroupClient, Io};

@@ -63,6 +63,30 @@ impl Contender {
     }
 }
 
+/// All attempts of one caller to get a lock. An entry that it has forgotten would block the lock for a whole lifetime, so
+/// this has the name of its entry before the group does.
+pub struct LockRequest {
+    lock: String,
+    data: SecretBytes,
+    life: Duration,
+    /// Some once the group may have it.
+    entry: Option<String>,
+    /// Some while its place is known.
+    contender: Option<Contender>,
+}
+
+impl LockRequest {
+    /// Others can read `data`, such as an address, while this caller holds the lock.
+    pub fn new(lock: &str, data: SecretBytes, life: Duration) -> Self {
+        Self { lock: lock.into(), data, life, entry: None, contender: None }
+    }
+
+    /// The entry that a caller who gives up has to [remove](ObjectClient::remove_lock_entry).
+    pub fn entry(&self) -> Option<&str> {
+        self.entry.as_deref()
+    }
+}
+
 impl<R: SendRequest> ObjectClient<R> {
     /// Creates a lease that ends `life` after its last renewal. It needs the role officer.
     ///
@@ -103,35 +127,84 @@ impl<R: SendRequest> ObjectClient<R> {
         }
     }
 
-    /// Joins the queue of a lock. [`ObjectClient::wait_for_lock`] has to follow. Others can read `data`, such as an
-    /// address, while this contender holds the lock.
+    /// One step towards a lock: joins its queue without waiting, or waits there like [`ObjectClient::wait_for_lock`].
+    /// Some if the caller holds the lock. If it has lost its place, the next step joins again.
     ///
     /// # Errors
-    /// Like [`ObjectClient::transact`]. An entry whose answer was lost expires by itself.
-    pub async fn contend_for_lock(
+    /// Like [`ObjectClient::transact`]. After [`ValueError::Failed`], the call can be repeated.
+    pub async fn ask_for_lock(
         &self,
-        lock: &str,
-        data: SecretBytes,
-        life: Duration,
-    ) -> Result<Contender, ValueError> {
-        check_lock_name(lock)?;
-        let random = getrandom::u64().map_err(|error| ApiError::pkcs11(CKR_RANDOM_NO_RNG, error))?;
-        let (entry, renewed) = (lock_entry(lock, random), Clock.boot());
-        let committed = self
-            .transact(&Transaction {
-                conditions: vec![(entry.clone(), ValueCondition::IfAbsent)],
-                writes: vec![(
-                    entry.clone(),
-                    Some(ValuePut { data, expiry: Expiry::After(check_life(life)?) }),
-                )],
-            })
-            .await?;
+        request: &mut LockRequest,
+        wait: Duration,
+    ) -> Result<Option<Contender>, ValueError> {
+        let step = async {
+            let (mut contender, wait) = match request.contender.clone() {
+                Some(contender) => (contender, wait),
+                None => (self.contend_for_lock(request).await?, Duration::ZERO),
+            };
+            let is_held = self.wait_for_lock(&mut contender, wait).await?;
+            request.contender = Some(contender.clone());
+            Ok::<_, ValueError>(is_held.then_some(contender))
+        };
+        match step.await {
+            Err(ValueError::LockLost(_)) => {
+                request.contender = None;
+                Ok(None)
+            }
+            result => result,
+        }
+    }
+
+    /// Joins the end of a lock's queue. It removes the entry of an earlier attempt, which it must not adopt: a restore
+    /// gives all entries the same revision, and so the same token.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::transact`]. After [`ValueError::Failed`] and [`ValueError::LockLost`], it can be repeated.
+    pub async fn contend_for_lock(&self, request: &mut LockRequest) -> Result<Contender, ValueError> {
+        check_lock_name(&request.lock)?;
+        let (life, earlier) = (request.life, request.entry.clone());
+        let put = ValuePut { data: request.data.clone(), expiry: Expiry::After(check_life(life)?) };
+        let entry = match &earlier {
+            // With the same name, an attempt that is still on its way cannot add a second entry.
+            Some(entry) => self.remove_lock_entry(entry).await.map(|()| entry.clone())?,
+            None => {
+                let random = getrandom::u64().map_err(|error| ApiError::pkcs11(CKR_RANDOM_NO_RNG, error))?;
+                lock_entry(&request.lock, random)
+            }
+        };
+        request.entry = Some(entry.clone());
+        let (conditions, renewed) = (vec![(entry.clone(), ValueCondition::IfAbsent)], Clock.boot());
+        let transaction = Transaction { conditions, writes: vec![(entry.clone(), Some(put))] };
+        let committed = match self.transact(&transaction).await {
+            Ok(committed) => committed,
+            // That attempt has arrived just now, or another has written a value with this name.
+            Err(ValueError::Unmet { .. }) => {
+                self.remove_lock_entry(&entry).await?;
+                request.entry = None;
+                return Err(ValueError::LockLost(request.lock.clone()));
+            }
+            Err(error) => {
+                if !matches!(&error, ValueError::Failed(failure) if failure.may_have_happened()) {
+                    request.entry = earlier;
+                }
+                return Err(error);
+            }
+        };
         let object = committed.objects.first().copied().flatten().ok_or_else(ApiError::unexpected_answer)?;
-        Ok(Contender {
-            entry,
-            token: committed.revision,
-            lease: LeaseTerm { id: object.into(), life, renewed },
-        })
+        let lease = LeaseTerm { id: object.into(), life, renewed };
+        Ok(request.contender.insert(Contender { entry, token: committed.revision, lease }).clone())
+    }
+
+    /// Removes an entry from the queue of its lock, if it exists. Unlike a deletion, this needs no approval.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::end_lease`].
+    pub async fn remove_lock_entry(&self, entry: &str) -> Result<(), ValueError> {
+        let page = self.list_values(entry, None, false, Consistency::Linearizable).await?;
+        if let Some(row) = page.values.first().filter(|row| row.name == entry) {
+            self.end_lease(row.object.into()).await?;
+        }
+        Ok(())
     }
 
     /// Waits for a contender's turn, at most for `wait` and until its next renewal, and renews its lease if that is due.
@@ -139,7 +212,8 @@ impl<R: SendRequest> ObjectClient<R> {
     /// due, and so learns whether its entry was changed.
     ///
     /// # Errors
-    /// [`ValueError::LockLost`]. After [`ValueError::Failed`], the call can be repeated.
+    /// [`ValueError::LockLost`], after which its lease has to be ended, because that survives a restore. After
+    /// [`ValueError::Failed`], the call can be repeated.
     pub async fn wait_for_lock(&self, contender: &mut Contender, wait: Duration) -> Result<bool, ValueError> {
         let mut renewed = contender.lease;
         if renewed.renews_in().is_zero() {

@@ -3,7 +3,6 @@
 
 use super::{ObjectClient, SendRequest, failure_of as call_failure};
 use crate::health::CallClass;
-use keyraft_core::clock::Clock;
 use keyraft_core::domain::{ObjectId, Revision, ValueLeaseId, ValueOutcome};
 use keyraft_protocol::{
     ApiError, Change, ChangePage, Consistency, FailureKind, InvalidValue, NameRange, Position, RetryAdvice,
@@ -128,17 +127,17 @@ impl<R: SendRequest> ObjectClient<R> {
     }
 
     /// The same, but a transaction without an answer is repeated under its request id, until the group says whether it has
-    /// taken effect. No attempt begins after `patience`. Each needs a timeout of its own.
+    /// taken effect. It asks `is_wanted` before each repetition. Each needs a timeout of its own.
     ///
     /// # Errors
     /// Like [`ObjectClient::transact`].
     pub async fn transact_until_decided(
         &self,
         transaction: &Transaction,
-        patience: Duration,
+        is_wanted: impl Fn() -> bool,
     ) -> Result<Committed, ValueError> {
         self.check_transaction(transaction).await?;
-        let end = Clock.now() + patience;
+        let is_wanted = &is_wanted;
         let until_decided = |change: Change| async move {
             let request = || SlotRequest::Values(Box::new(ValueCall::Transact(change, transaction.clone())));
             let attempt = || self.session.call(self, CallClass::Slow, request);
@@ -148,7 +147,7 @@ impl<R: SendRequest> ObjectClient<R> {
             };
             let mut last = call_failure(undecided.clone());
             // The failover pauses between its own attempts. A refusal says nothing about the first one.
-            while Clock.now() < end && may_be_repeated(&last) {
+            while is_wanted() && may_be_repeated(&last) {
                 match attempt().await {
                     Ok(reply) => return Ok(reply),
                     Err(error) => last = call_failure(error),

@@ -2,6 +2,7 @@
 
 use super::call::Call;
 use super::client::PartitionClient;
+use super::worker_pool::WorkerPool;
 use crate::Error;
 use std::sync::Arc;
 
@@ -26,8 +27,17 @@ pub(crate) async fn offload<H: Handle, T: Send + 'static>(
     handle: &H,
     function: impl FnOnce(H, &Call) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
+    offload_to(&handle.client().workers, handle, function).await
+}
+
+/// The same with other threads than those for calls.
+pub(crate) async fn offload_to<H: Handle, T: Send + 'static>(
+    workers: &WorkerPool,
+    handle: &H,
+    function: impl FnOnce(H, &Call) -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
     let (client, call, handle) = (handle.client(), begin(handle), handle.clone());
     // Under overload, every call would otherwise be sent at its last moment, and end undecided.
     let wait_max = client.timeout() * 9 / 10;
-    client.workers.run(wait_max, move || function(handle, &call)).await
+    workers.run(wait_max, move || function(handle, &call)).await
 }

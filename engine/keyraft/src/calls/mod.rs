@@ -38,7 +38,7 @@ mod client; // what the calls of a group share, and their link to it
 pub(crate) mod waiting; // alarms and signals for any async runtime, and for none
 pub(crate) mod worker_pool; // the threads of async calls
 
-pub(crate) use bridge::{Handle, begin, offload, run};
+pub(crate) use bridge::{Handle, begin, offload, offload_to, run};
 #[doc(hidden)]
 pub use call::Call;
 pub(crate) use call::try_join;

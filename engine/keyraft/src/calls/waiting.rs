@@ -91,86 +91,92 @@ impl Drop for Listener<'_> {
     }
 }
 
-// Alarms. One thread serves those of the whole process. It asks no group, so nothing makes it late.
+// Alarms. Their thread asks no group, so nothing makes it late.
 
 /// The thread's own sleep stands still while the machine is suspended, so it reads the boot clock this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-static ALARMS: Mutex<Alarms> = Mutex::new(Alarms { wakers: BTreeMap::new(), arrivals: 0, next_check: None });
-static HAS_EARLIER_ALARM: Condvar = Condvar::new();
+/// The alarms of one group. Those of a whole process would reach a forked child without their thread.
+#[derive(Default)]
+pub(crate) struct Alarms {
+    schedule: Mutex<Schedule>,
+    has_earlier_alarm: Condvar,
+}
 
-struct Alarms {
+#[derive(Default)]
+struct Schedule {
     wakers: BTreeMap<(BootTime, u64), Waker>,
     arrivals: u64,
     /// None while there is no thread.
     next_check: Option<BootTime>,
 }
 
-/// Wakes a waker when a time has passed on the boot clock, unless it is dropped before.
-pub(crate) struct Alarm((BootTime, u64));
-
-impl Alarm {
-    pub fn after(time: Duration, waker: Waker) -> Result<Self, Error> {
-        let (at, mut alarms) = (BootTime(Clock.boot().0 + time), ALARMS.lock());
-        match alarms.next_check {
-            Some(next_check) if next_check <= at => {}
-            Some(_) => _ = HAS_EARLIER_ALARM.notify_one(),
-            None => {
-                start_thread("keyraft-alarm", wake_when_due)?;
-                alarms.next_check = Some(at);
-            }
-        }
-        alarms.arrivals += 1;
-        let key = (at, alarms.arrivals);
-        alarms.wakers.insert(key, waker);
-        Ok(Self(key))
-    }
-}
+pub(crate) struct Alarm(Arc<Alarms>, (BootTime, u64));
 
 impl Drop for Alarm {
     fn drop(&mut self) {
         // A waker's destructor may drop further alarms.
-        let waker = ALARMS.lock().wakers.remove(&self.0);
+        let waker = self.0.schedule.lock().wakers.remove(&self.1);
         drop(waker);
     }
 }
 
-/// Ends when no alarm is left, and none was set during its last sleep.
-fn wake_when_due() {
-    let (mut alarms, mut known) = (ALARMS.lock(), 0);
-    loop {
-        let now = Clock.boot().0;
-        match alarms.wakers.first_key_value().map(|((at, _), _)| at.0.saturating_sub(now)) {
-            Some(Duration::ZERO) => {
-                let due = alarms.wakers.pop_first();
-                let wake = AssertUnwindSafe(|| due.map(|(_, waker)| waker.wake()));
-                MutexGuard::unlocked(&mut alarms, || drop(catch_unwind(wake)));
+impl Alarms {
+    /// Wakes a waker when a time has passed on the boot clock, unless the alarm is dropped before.
+    pub fn after(self: &Arc<Self>, time: Duration, waker: Waker) -> Result<Alarm, Error> {
+        let (at, mut schedule) = (BootTime(Clock.boot().0 + time), self.schedule.lock());
+        match schedule.next_check {
+            Some(next_check) if next_check <= at => {}
+            Some(_) => _ = self.has_earlier_alarm.notify_one(),
+            None => {
+                let own = self.clone();
+                start_thread("keyraft-alarm", move || own.wake_when_due())?;
+                schedule.next_check = Some(at);
             }
-            None if known == alarms.arrivals => {
-                alarms.next_check = None;
-                return;
-            }
+        }
+        schedule.arrivals += 1;
+        let key = (at, schedule.arrivals);
+        schedule.wakers.insert(key, waker);
+        Ok(Alarm(self.clone(), key))
+    }
+
+    /// Waits without a thread of its own.
+    pub async fn sleep(self: &Arc<Self>, time: Duration) -> Result<(), Error> {
+        let (end, mut alarm) = (Clock.boot().0 + time, None);
+        poll_fn(|context| match end.saturating_sub(Clock.boot().0) {
+            Duration::ZERO => Poll::Ready(Ok(())),
             left => {
-                let time = left.unwrap_or(Duration::MAX).min(CHECK_INTERVAL);
-                known = alarms.arrivals;
-                alarms.next_check = Some(BootTime(now + time));
-                HAS_EARLIER_ALARM.wait_for(&mut alarms, time);
+                alarm.replace(self.after(left, context.waker().clone())?);
+                Poll::Pending
+            }
+        })
+        .await
+    }
+
+    /// Ends when no alarm is left, and none was set during its last sleep.
+    fn wake_when_due(&self) {
+        let (mut schedule, mut known) = (self.schedule.lock(), 0);
+        loop {
+            let now = Clock.boot().0;
+            match schedule.wakers.first_key_value().map(|((at, _), _)| at.0.saturating_sub(now)) {
+                Some(Duration::ZERO) => {
+                    let due = schedule.wakers.pop_first();
+                    let wake = AssertUnwindSafe(|| due.map(|(_, waker)| waker.wake()));
+                    MutexGuard::unlocked(&mut schedule, || drop(catch_unwind(wake)));
+                }
+                None if known == schedule.arrivals => {
+                    schedule.next_check = None;
+                    return;
+                }
+                left => {
+                    let time = left.unwrap_or(Duration::MAX).min(CHECK_INTERVAL);
+                    known = schedule.arrivals;
+                    schedule.next_check = Some(BootTime(now + time));
+                    self.has_earlier_alarm.wait_for(&mut schedule, time);
+                }
             }
         }
     }
-}
-
-/// Waits without a thread of its own.
-pub(crate) async fn sleep(time: Duration) -> Result<(), Error> {
-    let (end, mut alarm) = (Clock.boot().0 + time, None);
-    poll_fn(|context| match end.saturating_sub(Clock.boot().0) {
-        Duration::ZERO => Poll::Ready(Ok(())),
-        left => {
-            alarm.replace(Alarm::after(left, context.waker().clone())?);
-            Poll::Pending
-        }
-    })
-    .await
 }
 
 pub(crate) fn start_thread(name: &str, task: impl FnOnce() + Send + 'static) -> Result<Thread, Error> {
@@ -191,8 +197,9 @@ mod tests {
         assert!(signal.0.lock().wakers.is_empty());
 
         let owner = Arc::new(Unpark(std::thread::current()));
-        let late = Alarm::after(Duration::from_secs(3600), owner.clone().into()).expect("is set");
-        wait(sleep(Duration::from_millis(5))).expect("does not wait for the later alarm");
+        let alarms = Arc::<Alarms>::default();
+        let late = alarms.after(Duration::from_secs(3600), owner.clone().into()).expect("is set");
+        wait(alarms.sleep(Duration::from_millis(5))).expect("does not wait for the later alarm");
         assert_eq!(Arc::strong_count(&owner), 2);
         drop(late);
         assert_eq!(Arc::strong_count(&owner), 1);

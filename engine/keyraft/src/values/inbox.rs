@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 use std::task::Waker;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use keyraft_client::clock::BootTime;
+use keyraft_client::clock::{BootTime, Clock};
 use keyraft_client::domain::Revision;
 use keyraft_client::protocol::{self, ChangePage, Position};
 
@@ -19,6 +19,12 @@ const UNREAD_MAX_BYTES: usize = 1 << 20;
 pub(super) struct Moment {
     pub instant: Instant,
     pub boot: BootTime,
+}
+
+impl Moment {
+    pub fn age(self) -> Duration {
+        Clock.boot().0.saturating_sub(self.boot.0)
+    }
 }
 
 /// A page, and when its request was sent. If it is complete, it has every change that was acknowledged before then.
@@ -174,7 +180,6 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keyraft_client::clock::Clock;
     use keyraft_client::limits::VALUE_PAGE_MAX;
 
     fn at(revision: u64, name: Option<&str>) -> Position {

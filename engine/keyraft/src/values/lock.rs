@@ -4,14 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyraft_client::domain::ValueLeaseId;
-use keyraft_client::objects::Contender;
+use keyraft_client::objects::{Contender, LockRequest};
 use keyraft_client::protocol::SecretBytes;
 use keyraft_macros::interface;
 use parking_lot::Mutex;
 
 use super::handle::{Values, read};
-use super::renewal::{Held, Owner, RETRY_PAUSE, end_in_background, end_lease};
+use super::renewal::{Held, Owner, RETRY_PAUSE, clean_up_in_background};
 use crate::calls::{Call, Handle, begin, run, wait_timeout};
 use crate::{Error, Revision, Value};
 
@@ -48,8 +47,8 @@ impl Values {
         let (threads, data) = (&self.client().value_threads, SecretBytes(data.as_ref().to_vec().into()));
         let _permit = threads.lock_waiters.take()?;
         let caller = Caller(Arc::new(Contention { values: self.clone(), place: Mutex::default() }));
-        let (contention, name) = (caller.0.clone(), name.into());
-        threads.lock_waits.run(Duration::MAX, move || contention.wait_for_turn(&name, &data, life)).await
+        let (contention, request) = (caller.0.clone(), LockRequest::new(&name.into(), data, life));
+        threads.lock_waits.run(Duration::MAX, move || contention.wait_for_turn(request)).await
     }
 
     /// Like [`Values::lock`], but leaves the queue and returns None if it does not get the lock in this time.
@@ -71,19 +70,16 @@ impl Values {
     /// # Errors
     /// Like [`Values::put_expiring`].
     pub async fn try_lock(&self, call: &Call, name: &str, life: Duration) -> Result<Option<Lock>, Error> {
-        let data = SecretBytes(Vec::new().into());
-        let mut contender =
-            read(call, async |objects| objects.contend_for_lock(name, data, life).await).await?;
-        match read(call, async |objects| objects.wait_for_lock(&mut contender, Duration::ZERO).await).await {
-            Ok(true) => Ok(Some(Lock::new(self, contender))),
-            Err(Error::LockLost(_)) => Ok(None),
-            // A remaining entry would make the next attempt fail although the lock is free.
-            Ok(false) if end_lease(call, contender.lease.id).await.is_ok() => Ok(None),
-            outcome => {
-                end_in_background(self, contender.lease.id);
-                outcome.map(|_| None)
-            }
+        let mut request = LockRequest::new(name, SecretBytes(Vec::new().into()), life);
+        let holder =
+            read(call, async |objects| objects.ask_for_lock(&mut request, Duration::ZERO).await).await;
+        // A remaining entry would make the next attempt fail although the lock is free.
+        if let (Ok(None) | Err(_), Some(entry)) = (&holder, request.entry())
+            && remove_entry(call, entry).await.is_err()
+        {
+            remove_in_background(self, entry.into());
         }
+        Ok(holder?.map(|holder| Lock::new(self, holder)))
     }
 
     /// Who holds a lock. None if it is free. A watch of the prefix `NAME#lock-` reports when to ask again.
@@ -97,6 +93,14 @@ impl Values {
     }
 }
 
+async fn remove_entry(call: &Call, entry: &str) -> Result<(), Error> {
+    read(call, async |objects| objects.remove_lock_entry(entry).await).await
+}
+
+fn remove_in_background(values: &Values, entry: String) {
+    clean_up_in_background(values, move |call| run(remove_entry(call, &entry)));
+}
+
 /// What the thread that waits for a lock shares with its caller.
 struct Contention {
     values: Values,
@@ -105,8 +109,8 @@ struct Contention {
 
 #[derive(Default)]
 struct Place {
-    /// The lease of the entry in the queue, until a [`Lock`] owns it.
-    lease: Option<ValueLeaseId>,
+    /// The entry that the queue may have, while the thread waits.
+    entry: Option<String>,
     has_caller_left: bool,
 }
 
@@ -117,56 +121,44 @@ impl Drop for Caller {
     fn drop(&mut self) {
         let mut place = self.0.place.lock();
         place.has_caller_left = true;
-        if let Some(lease) = place.lease {
-            end_in_background(&self.0.values, lease);
+        if let Some(entry) = place.entry.take() {
+            remove_in_background(&self.0.values, entry);
         }
     }
 }
 
 impl Contention {
     /// The lock is renewed from the moment of its turn, even if the caller's task runs much later.
-    fn wait_for_turn(&self, name: &str, data: &SecretBytes, life: Duration) -> Result<Lock, Error> {
-        let mut queued: Option<Contender> = None;
-        loop {
-            let is_held = run(read(&begin(&self.values), async |objects| match &mut queued {
-                Some(contender) => objects.wait_for_lock(contender, TURN_WAIT).await,
-                None => {
-                    queued = Some(objects.contend_for_lock(name, data.clone(), life).await?);
-                    Ok(false)
-                }
-            }));
-            let holder = match is_held {
-                Ok(is_held) => queued.take_if(|_| is_held),
-                Err(Error::LockLost(_)) => {
-                    queued = None;
-                    None
-                }
-                Err(Error::Unavailable(_)) => {
-                    std::thread::sleep(RETRY_PAUSE);
-                    None
-                }
-                Err(refusal) => return Err(refusal),
-            };
+    fn wait_for_turn(&self, mut request: LockRequest) -> Result<Lock, Error> {
+        let failure = loop {
+            let call = begin(&self.values);
+            let holder =
+                run(read(&call, async |objects| objects.ask_for_lock(&mut request, TURN_WAIT).await));
+            if let Err(Error::Unavailable(_)) = holder {
+                std::thread::sleep(RETRY_PAUSE);
+            }
             let mut place = self.place.lock();
-            let known = std::mem::replace(&mut place.lease, queued.as_ref().map(|own| own.lease.id));
-            if let Some(holder) = holder {
-                return Ok(Lock::new(&self.values, holder));
+            place.entry = None;
+            match holder {
+                Ok(Some(holder)) => return Ok(Lock::new(&self.values, holder)),
+                _ if place.has_caller_left => break Error::Unavailable("the wait was cancelled".into()),
+                Ok(None) | Err(Error::Unavailable(_)) => place.entry = request.entry().map(String::from),
+                Err(refusal) => break refusal,
             }
-            if place.has_caller_left {
-                if let Some(lease) = place.lease.filter(|lease| known != Some(*lease)) {
-                    end_in_background(&self.values, lease);
-                }
-                return Err(Error::Unavailable("the wait for the lock was cancelled".into()));
-            }
+        };
+        // Also after the caller's own attempt, because the last step may have joined the queue since.
+        if let Some(entry) = request.entry() {
+            remove_in_background(&self.values, entry.into());
         }
+        Err(failure)
     }
 }
 
 /// A lock that this program holds, or an election that it has won. From [`Values::lock`].
 ///
 /// It renews itself like a [`Lease`]. The program learns of its loss before another gets it, unless the process is
-/// paused, or an operator deletes it. So let writes of values [require it](Transaction::holding), and give its
-/// [token](Self::token) to other systems.
+/// paused, an operator deletes it, or the group is restored or its quorum forced. So let writes of values
+/// [require it](Transaction::holding), and give its [token](Self::token) to other systems.
 ///
 /// Dropping it releases it in the background. Call [`Lock::release`] before the program exits, or the next holder waits
 /// until it expires. Holders and waiters are values whose names begin with `NAME#lock-`, which listings and watches show.
@@ -215,8 +207,8 @@ impl Lock {
     }
 
     /// Waits until the lock is lost, and returns [`Error::LockLost`] with the reason. If no renewal succeeds, that is
-    /// before the group gives it to another. If an operator deletes it, or the member in this process stops, that is at
-    /// the next renewal.
+    /// before the group gives it to another. If an operator deletes it, restores the group or forces a quorum, or if the
+    /// member in this process stops, that is at the next renewal.
     pub async fn lost(&self) -> Error {
         self.owner.renewal().lost().await
     }

@@ -10,7 +10,6 @@ use std::task::{Context, Poll};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use keyraft_client::clock::Clock;
 use keyraft_client::protocol::{SecretBytes, lock_of};
 use keyraft_macros::interface;
 use parking_lot::Mutex;
@@ -141,8 +140,7 @@ impl<T> Mirror<T> {
     /// The time since [that confirmation](Self::confirmed_at), including any in which the machine was suspended. While
     /// all is well, it is at most about two seconds, also if nothing changes.
     pub fn age(&self) -> Duration {
-        let confirmed = self.readers.shared.state.lock().confirmed;
-        Clock.boot().0.saturating_sub(confirmed.boot.0)
+        self.readers.shared.state.lock().confirmed.age()
     }
 
     /// Why the copy is not renewed at present: [`Error::Undecodable`], or the last error of its listing or watch.

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::handle::{Values, convert, read};
 use crate::Error;
-use crate::calls::waiting::{Alarm, Signal};
+use crate::calls::waiting::{Alarm, Alarms, Signal};
 use crate::calls::{Call, Handle, begin, offload, run};
 
 /// The pause before a request about a lease or a lock is repeated. The failover has paused between its own attempts.
@@ -44,39 +44,40 @@ impl Held {
 }
 
 /// Ends its lease or lock when it is dropped. Transactions and alarms only refer to the renewal.
-pub(super) struct Owner(Arc<Renewal>);
+pub(super) struct Owner {
+    renewal: Arc<Renewal>,
+    has_ended: bool,
+}
 
 impl Owner {
     pub fn new(values: Values, held: Held) -> Self {
         let (lease, renews_in) = (held.term().id, held.term().renews_in());
-        let state = Mutex::new(State { held, loss: None, last_failure: None, is_gone: false, next: None });
+        let state = Mutex::new(State { held, loss: None, last_failure: None, next: None });
         let renewal = Arc::new(Renewal { values, lease, state, is_lost: Signal::default() });
         renewal.renew_after(renews_in);
-        Self(renewal)
+        Self { renewal, has_ended: false }
     }
 
     pub fn renewal(&self) -> &Arc<Renewal> {
-        &self.0
+        &self.renewal
     }
 
     /// Fails if it was lost before. If the request fails or is cancelled, the destructor sends another.
-    pub async fn end(self) -> Result<(), Error> {
-        let (left, lease) = (self.0.left(), self.0.lease);
-        self.0.lose(GIVEN_UP);
+    pub async fn end(mut self) -> Result<(), Error> {
+        let (left, lease) = (self.renewal.left(), self.renewal.lease);
+        self.renewal.lose(GIVEN_UP);
         left?;
-        let has_existed = offload(&self.0.values, move |_, call| run(end_lease(call, lease))).await?;
-        let mut state = self.0.state.lock();
-        state.is_gone = true;
-        if has_existed { Ok(()) } else { Err(state.held.loss(GONE)) }
+        let has_existed = offload(&self.renewal.values, move |_, call| run(end_lease(call, lease))).await?;
+        self.has_ended = true;
+        if has_existed { Ok(()) } else { Err(self.renewal.state.lock().held.loss(GONE)) }
     }
 }
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.0.lose(GIVEN_UP);
-        let is_gone = self.0.state.lock().is_gone;
-        if !is_gone {
-            end_in_background(&self.0.values, self.0.lease);
+        self.renewal.lose(GIVEN_UP);
+        if !self.has_ended {
+            self.renewal.end_in_background();
         }
     }
 }
@@ -85,17 +86,20 @@ const GIVEN_UP: &str = "this program has given it up";
 const GONE: &str = "it has expired or was deleted, or the group was restored: ask for a new one";
 
 /// False if it had ended already.
-pub(super) async fn end_lease(call: &Call, lease: ValueLeaseId) -> Result<bool, Error> {
+async fn end_lease(call: &Call, lease: ValueLeaseId) -> Result<bool, Error> {
     let ended = call.objects().await?.end_lease(lease).await;
     Ok(ended.map_err(|error| convert("", error))?.is_some())
 }
 
-/// If this fails, the lease expires by itself.
-pub(super) fn end_in_background(values: &Values, lease: ValueLeaseId) {
+/// Ends a lease or removes an entry. If that fails, it expires by itself.
+pub(super) fn clean_up_in_background(
+    values: &Values,
+    end: impl FnOnce(&Call) -> Result<(), Error> + Send + 'static,
+) {
     let own = values.clone();
     drop(values.client().value_threads.renewals.run_detached(move || {
-        if let Err(error) = run(end_lease(&begin(&own), lease)) {
-            tracing::debug!("the lease {lease} is left to expire: {error}");
+        if let Err(error) = end(&begin(&own)) {
+            tracing::debug!("a lease or the entry of a lock is left to expire: {error}");
         }
     }));
 }
@@ -112,8 +116,6 @@ struct State {
     /// Once it is set, no late answer takes it back.
     loss: Option<Error>,
     last_failure: Option<String>,
-    /// True if the group has said that it has no such lease or entry.
-    is_gone: bool,
     next: Option<Alarm>,
 }
 
@@ -138,15 +140,16 @@ impl Renewal {
     /// Each caller has an alarm at the deadline, and so depends on no renewal to return.
     pub async fn lost(&self) -> Error {
         let mut alarm = None;
-        let check =
-            self.is_lost.until(|waker| match self.left().map(|left| Alarm::after(left, waker.clone())) {
+        let check = self.is_lost.until(|waker| {
+            match self.left().map(|left| self.alarms().after(left, waker.clone())) {
                 Ok(Ok(next)) => {
                     alarm.replace(next);
                     None
                 }
                 Ok(Err(failure)) => Some(self.lose(failure)),
                 Err(loss) => Some(loss),
-            });
+            }
+        });
         check.await
     }
 
@@ -157,7 +160,24 @@ impl Renewal {
             (Held::Lock(contender), ValueError::Unmet { name, .. }) => contender.entry == *name,
             _ => false,
         };
-        is_meant.then(|| self.lose(GONE))
+        is_meant.then(|| self.lose_by_answer())
+    }
+
+    /// After a restore, the entry of a lost lock is still the first in its queue. It must not wait for the destructor,
+    /// because the program may keep the lost lock while it asks for a new one.
+    fn lose_by_answer(&self) -> Error {
+        let loss = self.lose(GONE);
+        self.end_in_background();
+        loss
+    }
+
+    fn end_in_background(&self) {
+        let lease = self.lease;
+        clean_up_in_background(&self.values, move |call| run(end_lease(call, lease)).map(drop));
+    }
+
+    fn alarms(&self) -> &Arc<Alarms> {
+        &self.values.client().value_threads.alarms
     }
 
     /// Returns the first reason.
@@ -175,7 +195,7 @@ impl Renewal {
         if state.left().is_err() {
             return;
         }
-        match Alarm::after(time, self.clone().into()) {
+        match self.alarms().after(time, self.clone().into()) {
             Ok(alarm) => state.next = Some(alarm),
             Err(failure) => state.last_failure = Some(failure.to_string()),
         }
@@ -196,7 +216,6 @@ impl Renewal {
         if state.left().is_err() {
             return;
         }
-        state.is_gone = matches!(is_held, Err(Error::LeaseEnded(_) | Error::LockLost(_)));
         state.last_failure = is_held.as_ref().err().map(Error::to_string);
         let renews_in = held.term().renews_in();
         if let Ok(true) = is_held {
@@ -206,7 +225,7 @@ impl Renewal {
         match is_held {
             Ok(true) => self.renew_after(renews_in),
             Err(Error::Unavailable(_)) => self.renew_after(RETRY_PAUSE),
-            Ok(false) | Err(Error::LeaseEnded(_) | Error::LockLost(_)) => drop(self.lose(GONE)),
+            Ok(false) | Err(Error::LeaseEnded(_) | Error::LockLost(_)) => drop(self.lose_by_answer()),
             Err(refusal) => drop(self.lose(format_args!("it cannot be renewed: {refusal}"))),
         }
     }

@@ -1,12 +1,15 @@
-//! The threads of a group's watches, leases, locks and mirrors. Each uses at most one connection at a time, and all
+//! The threads of a group's watches, updates, leases, locks and mirrors. Each uses at most one connection at a time, and all
 //! together leave room in what a member allows one client.
 
 use super::long_polls::LongPolls;
 use crate::Error;
+use crate::calls::waiting::Alarms;
 use crate::calls::worker_pool::WorkerPool;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+/// The writes of updates that are sent at the same time. In an outage, each can last much longer than a call.
+const UPDATES_MAX: usize = 32;
 /// The renewals and releases that are sent at the same time. Each lease or lock has at most one of them in the queue.
 const RENEWALS_MAX: usize = 16;
 /// The calls that wait for a lock at the same time.
@@ -16,6 +19,8 @@ const MIRRORS_MAX: usize = 64;
 
 pub(crate) struct ValueThreads {
     pub(super) long_polls: LongPolls,
+    pub(super) alarms: Arc<Alarms>,
+    pub(super) updates: WorkerPool,
     pub(super) renewals: WorkerPool,
     pub(super) lock_waits: WorkerPool,
     pub(super) lock_waiters: Permits,
@@ -28,6 +33,8 @@ impl Default for ValueThreads {
         let permits = |max, what| Permits { taken: Arc::default(), max, what };
         Self {
             long_polls: LongPolls::default(),
+            alarms: Arc::default(),
+            updates: WorkerPool::new("keyraft-update", UPDATES_MAX),
             renewals: WorkerPool::new("keyraft-lease", RENEWALS_MAX),
             lock_waits: WorkerPool::new("keyraft-lock", LOCK_WAITERS_MAX),
             lock_waiters: permits(LOCK_WAITERS_MAX, "calls that wait for a lock: let fewer wait at once"),

@@ -51,7 +51,7 @@ impl Values {
 #[interface]
 #[derive(Clone)]
 pub(crate) struct Transaction {
-    values: Values,
+    pub(super) values: Values,
     steps: protocol::Transaction,
     /// Its locks and leases.
     required: Vec<Arc<Renewal>>,
@@ -98,8 +98,8 @@ impl Transaction {
         self.with_condition(name.into(), ValueCondition::IfVersion(version))
     }
 
-    /// Requires that this lock, which is of the same partition, is still held. The group checks that, so a holder that was
-    /// paused cannot write after its successor has begun. It counts as one condition.
+    /// Requires that this lock is still held. The group checks that, so a holder that was paused
+    /// cannot write after its successor has begun. It counts as one condition.
     #[must_use]
     pub fn holding(self, lock: &Lock) -> Self {
         let mut transaction = self;
@@ -146,28 +146,38 @@ impl Transaction {
     ///
     /// # Errors
     /// [`Error::ConditionFailed`] names a value whose condition does not hold. After that, [`Error::LockLost`] and
-    /// [`Error::LeaseEnded`], nothing was changed. Otherwise like [`Values::put`].
+    /// [`Error::LeaseEnded`], nothing was changed. [`Error::Refused`] if a lock or a lease is not from the same
+    /// [`Group`] or a clone of it. Otherwise like [`Values::put`].
     pub async fn commit(&self, call: &Call) -> Result<Revision, Error> {
-        if let Some(invalid) = &self.invalid {
-            return Err(convert("", invalid.clone().into()));
-        }
-        for renewal in &self.required {
-            renewal.left()?;
-        }
+        self.check()?;
         let committed = call.objects().await?.transact(&self.steps).await;
         committed.map(|committed| Revision::new(committed.revision)).map_err(|error| self.explain(error))
     }
 
-    /// Repeats an undecided commit under its request id, and begins no repetition after `patience`.
+    /// Repeats an undecided commit under its request id, for as long as that is wanted.
     pub(super) async fn commit_until_decided(
         &self,
         call: &Call,
-        patience: Duration,
+        is_wanted: impl Fn() -> bool,
     ) -> Result<Revision, Error> {
+        self.check()?;
         let objects = call.objects().await?;
         call.end_shared_timeout();
-        let committed = objects.transact_until_decided(&self.steps, patience).await;
+        let committed = objects.transact_until_decided(&self.steps, is_wanted).await;
         committed.map(|committed| Revision::new(committed.revision)).map_err(|error| self.explain(error))
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        if let Some(invalid) = &self.invalid {
+            return Err(convert("", invalid.clone().into()));
+        }
+        // Another partition does not have it, and its refusal would count as the loss.
+        if !self.required.iter().all(|renewal| Arc::ptr_eq(renewal.values.client(), self.client())) {
+            let text = "nothing was changed, because a lock or a lease of the transaction is from another Group: use \
+                        the Group that has granted it, or a clone";
+            return Err(Error::Refused(text.into()));
+        }
+        self.required.iter().try_for_each(|renewal| renewal.left().map(drop))
     }
 
     fn explain(&self, error: ValueError) -> Error {

@@ -194,10 +194,15 @@ impl Watch {
 
     /// The watch has returned every change that was acknowledged before this time. None until it has caught up once.
     ///
-    /// From the first wait for a change on, it also advances if nothing changes, and is then at most about two seconds
-    /// ago. It stands still while the group does not answer, or a change is unread.
+    /// While a caller waits for a change, it also advances if nothing changes, and is then at most about two seconds ago.
+    /// It stands still while the group does not answer or a change is unread, and may do so while no caller waits.
     pub fn confirmed_at(&self) -> Option<Instant> {
         self.inbox.lock().confirmed.map(|moment| moment.instant)
+    }
+
+    /// The time since [that confirmation](Self::confirmed_at), including any in which the machine was suspended.
+    pub fn age(&self) -> Option<Duration> {
+        self.inbox.lock().confirmed.map(Moment::age)
     }
 
     pub(super) fn new(values: Values, inbox: Inbox) -> Self {

@@ -1,7 +1,8 @@
 //! Lifetimes, leases and locks.
 
+use super::examples::recovery_key;
 use super::values::{LONG, PAUSE, connect, next, read, three_voters, wait_until};
-use super::{one_member, own_process, threads};
+use super::{one_member, options, own_process, threads};
 use keyraft::{Error, Lock, Values};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,11 +11,11 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
 /// Nothing expires during a test.
-const HOUR: Duration = Duration::from_secs(3600);
+pub const HOUR: Duration = Duration::from_secs(3600);
 /// It expires during a test, and a loaded machine still renews it in time.
 const SHORT: Duration = Duration::from_secs(6);
 
-async fn entries(values: &Values) -> Vec<String> {
+pub async fn entries(values: &Values) -> Vec<String> {
     values.names("leader#lock-").await.expect("lists")
 }
 
@@ -188,13 +189,85 @@ async fn waiters_are_bounded_delay_no_call_and_end_with_their_member() {
     let refused = values.lock("other", HOUR).await;
     assert!(matches!(&refused, Err(Error::Unavailable(why)) if why.contains("64")), "{refused:?}");
     let lease = member.group().blocking().values().lease(SHORT).expect("is granted");
+    // A forked child connects anew, and must not depend on a thread of its parent.
+    let other =
+        member.partition("default").expect("is a name").values().lease(HOUR).await.expect("is granted");
+    wait_until(async || threads("keyraft-alarm") == 2).await;
 
     member.stop().await;
     for ended in timeout(LONG, waiters.join_all()).await.expect("all end") {
         assert!(matches!(&ended, Err(Error::Refused(why)) if why.contains("stopped")), "{ended:?}");
     }
     assert!(matches!(lease.lost_timeout(LONG), Some(Error::LeaseEnded(why)) if why.contains("stopped")));
-    drop((holder, lease, values));
+    drop((holder, lease, other, values));
     let remaining = || ["keyraft-lock", "keyraft-lease", "keyraft-alarm"].map(threads);
     wait_until(async || remaining() == [0; 3]).await;
+}
+
+#[tokio::test]
+async fn entries_that_survive_a_restore_do_not_block_the_lock() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let (public, backup) = (recovery_key(dir.path()), dir.path().join("backup"));
+    let private = std::fs::read(dir.path().join("recovery.key")).expect("exists");
+    let member = options(dir.path(), "a").recovery_key(public).create_group("test").await.expect("creates");
+    let values = connect(dir.path(), LONG);
+    let old = values.lock("leader", HOUR).await.expect("is free");
+    let waiter = queue(&values, HOUR).await;
+    member.group().admin().backup_to_file(&backup).await.expect("is written");
+    member.stop().await;
+
+    let _restored = options(dir.path(), "b").restore_group(backup, private).await.expect("restores");
+    let written = values.txn().holding(&old).put("job", "old").commit().await;
+    assert!(matches!(written, Err(Error::LockLost(_))), "{written:?}");
+    let new = turn(waiter).await.expect("gets it while the old one is not dropped");
+    assert!(new.token() > old.token());
+    assert_eq!(entries(&values).await.len(), 1);
+}
+
+#[tokio::test]
+async fn lock_and_lease_of_another_group_are_refused_and_stay_held() {
+    let (_dir, member) = one_member().await;
+    member.group().admin().create_partition("other").await.expect("creates");
+    let (values, other) = (member.group().values(), member.partition("other").expect("is a name").values());
+    let lock = values.lock("leader", HOUR).await.expect("is free");
+    let lease = values.lease(HOUR).await.expect("is granted");
+    for refused in [
+        other.txn().holding(&lock).put("a", "x").commit().await.map(drop),
+        other.txn().holding(&lock).update("a", |_| "x").await.map(drop),
+        other.txn().put_leased("a", "x", &lease).commit().await.map(drop),
+    ] {
+        assert!(matches!(&refused, Err(Error::Refused(why)) if why.contains("another Group")), "{refused:?}");
+    }
+    values.txn().holding(&lock).put_leased("a", "x", &lease).commit().await.expect("holds both");
+}
+
+#[tokio::test]
+async fn fenced_update_begins_again_only_after_a_conflict_on_its_value() {
+    let (_dir, member) = one_member().await;
+    let values = member.group().blocking().values();
+    let lock = values.lock("leader", HOUR).expect("is free");
+    let (fenced, mut calls) = (values.txn().holding(&lock).put("b", "too"), 0);
+    let updated = fenced.update("a", |old| {
+        if old.is_none() {
+            values.put("a", "1").expect("comes between");
+        }
+        [old.unwrap_or_default(), b"2"].concat()
+    });
+    let (updated, other) = (updated.expect("holds it"), values.get("b").expect("reads").expect("exists"));
+    assert_eq!((updated.data(), updated.revision()), (&b"12"[..], other.revision()));
+
+    let mut count = |_: Option<&[u8]>| {
+        calls += 1;
+        "wrong"
+    };
+    for name in ["a", "b"] {
+        let unmet = fenced.clone().require_absent(name).update("a", &mut count);
+        assert!(
+            matches!(&unmet, Err(Error::ConditionFailed { name: failed, .. }) if failed == name),
+            "{unmet:?}"
+        );
+    }
+    values.delete(&entries(&member.group().values()).await[0]).expect("deletes");
+    assert!(matches!(fenced.update("a", &mut count), Err(Error::LockLost(_))));
+    assert_eq!((calls, values.get("a").expect("reads")), (3, Some(updated)));
 }

@@ -263,6 +263,7 @@ async fn idle_watch_is_confirmed_but_not_past_an_unread_change() {
     next(&mut other).await;
     wait_until(async || other.confirmed_at() > acknowledged).await;
     assert!(watch.confirmed_at() < acknowledged);
+    assert!(acknowledged.map(|then| Clock.now() - then) <= watch.age());
     next(&mut watch).await;
     wait_until(async || watch.confirmed_at() > acknowledged).await;
 }

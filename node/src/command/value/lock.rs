@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Instant;
 
 use keyraft::operations::is_temporary;
-use keyraft_client::objects::{Contender, LeaseTerm, ValueError};
+use keyraft_client::objects::{Contender, LeaseTerm, LockRequest, ValueError};
 use keyraft_core::escape::shell_word;
 use keyraft_protocol::{SecretBytes, lock_entry_prefix};
 
@@ -18,6 +18,8 @@ const LIFE_DEFAULT_SECONDS: u64 = 30;
 const GRACE_MAX: Duration = Duration::from_secs(10);
 /// The pause after a request that has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How long a caller that gives up tries to remove its entry. An outage is a usual reason to give up.
+const LEAVE_WAIT: Duration = Duration::from_secs(5);
 /// How soon the command is ended after a suspended machine wakes up, because timers stand still meanwhile.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -55,16 +57,23 @@ impl Action for ValueLock {
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
         // A signal must not end this process once it has an entry in the queue.
         let (objects, mut signals) = (&client.objects()?, Signals::receive()?);
-        let mut contender = self.contend(objects).await?;
+        let mut request = self.request();
+        // The next step makes up for an attempt that has got no answer.
+        if let Err(error) = objects.contend_for_lock(&mut request).await
+            && request.entry().is_none()
+        {
+            return Err(error.into());
+        }
         let turn = tokio::select! {
             biased;
             _ = signals.recv() => Err(CommandError::new(Exit::Interrupted, "the command was not started", "")),
-            turn = self.wait_for_turn(objects, &mut contender) => turn,
+            turn = self.wait_for_turn(objects, &mut request) => turn,
         };
-        let mut job = match turn.and_then(|()| self.start_job(&contender, signals)) {
-            Ok(job) => job,
+        let started = turn.and_then(|holder| self.start_job(&holder, signals).map(|job| (job, holder)));
+        let (mut job, mut contender) = match started {
+            Ok(started) => started,
             Err(error) => {
-                release(objects, &contender).await;
+                leave(objects, &request).await;
                 return Err(error);
             }
         };
@@ -72,6 +81,8 @@ impl Action for ValueLock {
             biased;
             why = self.renew_until_lost(objects, &mut contender) => {
                 job.end().await?;
+                // After a restore, the entry is still the first in the queue.
+                leave(objects, &request).await;
                 return Err(self.lost(&format!("{why}. The command was ended")));
             }
             status = job.wait() => status?,
@@ -110,34 +121,28 @@ impl ValueLock {
     }
 
     /// The entry tells others where the contender runs.
-    async fn contend(&self, objects: &Objects<'_>) -> Result<Contender, ValueError> {
+    fn request(&self) -> LockRequest {
         let owner =
             format!("{} {}", rustix::system::uname().nodename().to_string_lossy(), std::process::id());
         let data = SecretBytes(owner.into_bytes().into());
-        objects.contend_for_lock(&self.name, data, Duration::from_secs(self.life)).await
+        LockRequest::new(&self.name, data, Duration::from_secs(self.life))
     }
 
     /// Outlasts outages of the group. If the entry expires during one, the contender joins the queue again.
-    async fn wait_for_turn(&self, objects: &Objects<'_>, contender: &mut Contender) -> Result<()> {
+    async fn wait_for_turn(&self, objects: &Objects<'_>, request: &mut LockRequest) -> Result<Contender> {
         let end = self.wait.map(|seconds| Clock.now() + Duration::from_secs(seconds));
         let time_left =
             || end.map_or(Duration::MAX, |end: Instant| end.saturating_duration_since(Clock.now()));
         // The first answer comes at once, so that the user learns why nothing happens.
         let (mut wait, mut is_noted, mut is_interrupted) = (Duration::ZERO, false, false);
         loop {
-            let turn = match objects.wait_for_lock(contender, wait).await {
-                Err(ValueError::LockLost(_)) => self.contend(objects).await.map(|new| {
-                    *contender = new;
-                    false
-                }),
-                turn => turn,
-            };
+            let turn = objects.ask_for_lock(request, wait).await;
             wait = time_left();
             match turn {
-                Ok(true) if !self.time_to_run(&contender.lease).is_zero() => return Ok(()),
+                Ok(Some(holder)) if !self.time_to_run(&holder.lease).is_zero() => return Ok(holder),
                 Ok(_) if wait.is_zero() => return Err(self.busy()),
-                Ok(true) => {}
-                Ok(false) => {
+                Ok(Some(_)) => {}
+                Ok(None) => {
                     is_interrupted = false;
                     if !std::mem::replace(&mut is_noted, true) {
                         eprintln!("note: waiting for the lock '{}'", printable(&self.name));
@@ -206,13 +211,22 @@ impl ValueLock {
     }
 }
 
-/// Gives up the lock or the place in its queue. Says whether the entry still existed, if the group answers.
+async fn leave(objects: &Objects<'_>, request: &LockRequest) {
+    let Some(entry) = request.entry() else { return };
+    if let Err(error) = objects.through(objects.requests().within(LEAVE_WAIT)).remove_lock_entry(entry).await
+    {
+        warn_not_released(&error);
+    }
+}
+
+fn warn_not_released(error: &ValueError) {
+    eprintln!("warning: the lock was not released, and ends with its --life: {error}");
+}
+
+/// Says whether the entry still existed, if the group answers.
 async fn release(objects: &Objects<'_>, contender: &Contender) -> Option<bool> {
     let ended = objects.end_lease(contender.lease.id).await;
-    let warn = |error: &ValueError| {
-        eprintln!("warning: the lock was not released, and ends with its --life: {error}")
-    };
-    ended.inspect_err(warn).ok().map(|revision| revision.is_some())
+    ended.inspect_err(warn_not_released).ok().map(|revision| revision.is_some())
 }
 
 async fn sleep_until_zero(left: impl Fn() -> Duration) {

@@ -97,7 +97,11 @@ async fn no_process_outlives_a_killed_holder_or_a_deleted_entry() {
         $K value lock job --wait 1m -- true
 
         stubborn; $K value delete --prefix 'job#lock-'
-        exits 19 wait $holder; ended; grep 'was lost' error"#;
+        exits 19 wait $holder; ended; grep 'was lost' error
+
+        # Like a restore, this gives the entry a new revision.
+        stubborn; printf x | $K value put "$(cut -d: -f2- lock)" --expires 1h
+        exits 19 wait $holder; ended; queued 0"#;
     check(&Group::form(&[Embedded]).await, script).await;
 }
 

@@ -93,7 +93,8 @@ fn only_members_that_have_received_a_call_count_as_lost_by_it() {
     use Behaviour::{Gone, HangsUp};
     let (members, client) = start([Gone, Gone, Gone, HangsUp, HangsUp, HangsUp]);
     let result = run(client.call(destroy_request(), CallClass::Slow));
-    assert!(matches!(result.answer, Err(GroupCallError::SuspectRequest(_))), "{result:?}");
+    let Err(error @ GroupCallError::SuspectRequest(_)) = &result.answer else { panic!("{result:?}") };
+    assert!(!error.to_string().contains("mechanism"), "{error}");
     assert_eq!(members.each_ref().map(SimulatedMember::calls), [0, 0, 0, 1, 1, 0]);
 }
 
