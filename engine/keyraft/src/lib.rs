@@ -259,7 +259,7 @@ pub use keys::wrapping::{Derivation, KeyWrap};
 #[cfg(feature = "hsm-member")]
 pub use member::force_quorum::Survivor;
 #[cfg(feature = "hsm-member")]
-pub use member::handle::Member;
+pub use member::handle::{Member, MemberOrigin};
 #[cfg(feature = "hsm-member")]
 pub use member::kmip_options::KmipOptions;
 #[cfg(feature = "hsm-member")]

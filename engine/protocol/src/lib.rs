@@ -80,7 +80,7 @@ pub use diagnostics::{
 pub use failure::{ApiError, ApiResult, Caveat, FailureKind, InDoubt, RetryAdvice};
 pub use members::join::{
     Applicant, Delivery, DomainChange, ExpectedGroup, JoinAnswer, JoinKind, JoinRequest, PeerAnswer,
-    PeerRequest, ProvenJoin, Roster, RosterRow,
+    PeerGroup, PeerRequest, ProvenJoin, Roster, RosterRow,
 };
 pub use members::requests::{
     Comparison, Fitness, MemberAnswer, MemberRequest, MemberRequestInfo, ObjectReport, ObjectStatus,

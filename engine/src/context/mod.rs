@@ -35,8 +35,8 @@ use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, ClientRequest, FailureKind, ManagementRequest, MemberRequest, Roster,
-    RosterRow, Senders,
+    Answer, ApiError, ApiResult, ClientRequest, FailureKind, ManagementRequest, MemberRequest, PeerGroup,
+    Roster, RosterRow, Senders,
 };
 use keyraft_state::{Command, CommandResult, RequestContext, RequestState, State, SyncState};
 use keyraft_token::TokenTimeouts;
@@ -205,6 +205,10 @@ impl Context {
 
     pub fn members(&self) -> Vec<MemberId> {
         self.state.read(|state| state.members().map(|(id, _)| id).collect())
+    }
+
+    pub fn peer_group(&self) -> PeerGroup {
+        PeerGroup { id: self.group, epoch: self.epoch, members: self.members().len() }
     }
 
     pub fn other_members(&self) -> Vec<MemberId> {

@@ -69,7 +69,7 @@ pub fn decide(
             Ok(PeerAnswer::NeedsApproval(id)) => {
                 format!("{peer} has a group, but request {id} waits for approval: see 'keyraft approval show {id}'")
             }
-            Ok(PeerAnswer::IsRemoved(_) | PeerAnswer::Enrolled(..)) => {
+            Ok(PeerAnswer::IsRemoved(_) | PeerAnswer::Enrolled(..) | PeerAnswer::Group(_)) => {
                 format!("{peer} sent an unexpected answer")
             }
             Err(_) if mutant::is_on(Mutant::TakeSilenceForEmpty) => continue,

@@ -1,7 +1,7 @@
 //! Both sides of a request between the holders of a join secret, also at the port of a machine that has no member yet.
 
 use crate::transport::pki::CertSubject;
-use crate::transport::{Caller, ConnectionId, Handler, JoinTarget, PeerNetwork, random_bytes};
+use crate::transport::{Caller, ConnectionId, Handler, PeerNetwork, random_bytes};
 use futures::future::BoxFuture;
 use keyraft_core::limits;
 use keyraft_custody::admission::{Binding, JoinSecret};
@@ -19,15 +19,7 @@ pub async fn ask(
     address: &str,
     request: &PeerRequest,
 ) -> ApiResult<PeerAnswer> {
-    ask_connected(&*network.connect_unverified(address).await?, secret, request).await
-}
-
-/// The same on a new connection.
-pub async fn ask_connected(
-    peer: &dyn JoinTarget,
-    secret: &JoinSecret,
-    request: &PeerRequest,
-) -> ApiResult<PeerAnswer> {
+    let peer = network.connect_unverified(address).await?;
     let JoinAnswer::Greeted(challenge) = peer.call(JoinRequest::Greet, limits::CONNECT).await? else {
         return Err(ApiError::unexpected_answer());
     };

@@ -11,10 +11,12 @@
 
 mod decision; // what follows from the answers of the peers (pure)
 mod exchange; // one request and its answer
+mod second_group; // which of two groups behind one list has to stop
 
 pub(crate) use decision::{Decision, Intent, decide, differing_setting};
 pub use exchange::ask;
-pub(crate) use exchange::{EmptyPeer, Responder, ask_connected};
+pub(crate) use exchange::{EmptyPeer, Responder};
+pub use second_group::{find_prevailing_peer, running_peers};
 
 use keyraft_core::domain::{HostPort, Name};
 use keyraft_core::limits;
@@ -32,6 +34,8 @@ pub struct Formation<S = JoinSecret> {
     pub rejoin: bool,
     /// True if the group is known to exist, so that empty peers wait for it instead of creating one.
     pub only_join: bool,
+    /// True if the label, recovery key and locking only describe a new group, and an existing one may have others.
+    pub joins_any_group: bool,
     /// A file without which the first peer creates no group. It can appear while the peers wait.
     pub creation_request: Option<std::path::PathBuf>,
     /// The operators whose certificates a holder of the secret may get.
@@ -40,8 +44,8 @@ pub struct Formation<S = JoinSecret> {
 
 impl<S> Formation<S> {
     pub fn with_secret(self, secret: JoinSecret) -> Formation {
-        let Self { peers, rejoin, only_join, creation_request, operators, .. } = self;
-        Formation { peers, secret, rejoin, only_join, creation_request, operators }
+        let Self { peers, rejoin, only_join, joins_any_group, creation_request, operators, .. } = self;
+        Formation { peers, secret, rejoin, only_join, joins_any_group, creation_request, operators }
     }
 }
 

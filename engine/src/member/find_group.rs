@@ -1,15 +1,15 @@
 //! How a machine gets its group from its peers. [`crate::formation`] has the rules.
 
 use super::join::{join_through, reuse_or_create_tls_key};
-use super::{FIRST_MEMBER, InitGroup, MemberConfig, StartError, data_dir};
+use super::{InitGroup, MemberConfig, StartError, data_dir};
 use crate::context::internal;
-use crate::formation::{Decision, EmptyPeer, Formation, Intent, Responder, ask, ask_connected, decide};
+use crate::formation::{Decision, EmptyPeer, Formation, Intent, Responder, ask, decide};
 use crate::pauses::Pauses;
 use crate::transport::{PeerNetwork, pki};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use keyraft_core::domain::{ClusterEpoch, GroupId, ServingRole};
+use keyraft_core::domain::{ClusterEpoch, ServingRole};
 use keyraft_core::events::Event;
 use keyraft_custody::admission::Invitation;
 use keyraft_protocol::{
@@ -89,6 +89,7 @@ fn search<'a>(
         let is_blank = group.is_some() && !data_dir::removed::exists(&config.dir)?;
         // A peer that only joins expects no new group, which prevents one, but allows a restore.
         let expects = applicant.expects.clone().filter(|_| is_blank && !formation.only_join && !has_backup);
+        applicant.expects.take_if(|_| formation.joins_any_group);
         let otherwise = if is_blank && has_backup { Intent::JoinOrRestore } else { Intent::Wait };
         let intent = expects.as_ref().map_or(otherwise, Intent::Create);
         let (address, peers) = (config.advertise.clone(), formation.peers.clone());
@@ -207,37 +208,5 @@ pub fn is_removed<'a>(
                 return Some(is_removed);
             }
         }
-    })
-}
-
-/// Asks the other peers once, and returns one that knows the join secret and has a group. None as soon as one belongs to
-/// the group `own`, because the list is then right for this member, and a stray peer must not keep it from starting.
-pub fn find_peer_of_other_group<'a>(
-    advertise: &'a str,
-    own: Option<GroupId>,
-    formation: &'a Formation,
-    network: &'a dyn PeerNetwork,
-) -> BoxFuture<'a, Option<(String, GroupId)>> {
-    let group_of = move |peer: String| async move {
-        let connection = network.connect_unverified(&peer).await.ok()?;
-        let group = connection.group()?;
-        if Some(group) == own {
-            return Some((peer, group));
-        }
-        let request = PeerRequest::IsRemoved(group, ClusterEpoch(0), FIRST_MEMBER);
-        let answer = ask_connected(&*connection, &formation.secret, &request).await.ok()?;
-        (!matches!(answer, PeerAnswer::Empty { .. })).then_some((peer, group))
-    };
-    let others = formation.peers.iter().filter(|peer| *peer != advertise);
-    let mut pending: FuturesUnordered<_> = others.cloned().map(group_of).collect();
-    Box::pin(async move {
-        let mut found = None;
-        while let Some(answer) = pending.next().await {
-            if answer.as_ref().is_some_and(|(_, group)| Some(*group) == own) {
-                return None;
-            }
-            found = found.or(answer);
-        }
-        found
     })
 }

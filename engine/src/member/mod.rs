@@ -43,8 +43,7 @@ pub use data_dir::{DataDirError, Identity};
 pub use engine::{Engine, Environment, FatalError};
 pub use epoch::{RecoveryCheck, RecoveryPlan, RestoreReport};
 pub use find_group::{
-    Found, find_group, find_peer_of_other_group, is_removed, join_unless_peers_are_empty,
-    wait_until_peers_are_empty,
+    Found, find_group, is_removed, join_unless_peers_are_empty, wait_until_peers_are_empty,
 };
 pub use init::{InitGroup, confirm_init, init};
 pub use join::{JoinReport, confirm_join, join, join_through, rejoin_through, rejoin_with_new_token};

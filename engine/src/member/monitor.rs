@@ -4,7 +4,7 @@
 use crate::requests::Dispatcher;
 use crate::telemetry::status_metrics;
 use keyraft_core::domain::MemberId;
-use keyraft_protocol::FailureKind;
+use keyraft_protocol::{FailureKind, PeerGroup};
 use std::sync::{Arc, Weak};
 
 /// A handle on a member's status and metrics. It does not keep the member alive.
@@ -49,6 +49,12 @@ impl Monitor {
     /// False until all peers of a group that forms itself have joined.
     pub fn is_formed(&self) -> bool {
         self.0.upgrade().is_some_and(|member| member.cx.check_formed().is_ok())
+    }
+
+    /// Its group. None once it has stopped, and until a new member has received the log up to its admission.
+    pub fn group(&self) -> Option<PeerGroup> {
+        let cx = self.0.upgrade()?.cx.clone();
+        cx.members().contains(&cx.me).then(|| cx.peer_group())
     }
 
     /// Like [`Monitor::health`], and the member also refuses unless a primary has just confirmed that it is in sync.

@@ -40,10 +40,13 @@ impl Service {
 
     async fn execute_for_peer(&self, request: PeerRequest) -> ApiResult<PeerAnswer> {
         let cx = &self.0.cx;
-        self.0.quorum.wait_confirmed_index().await.map_err(|failure| {
-            ApiError::new(failure.kind, format!("it reaches no quorum ({})", failure.message))
-        })?;
+        if !matches!(request, PeerRequest::Group) {
+            self.0.quorum.wait_confirmed_index().await.map_err(|failure| {
+                ApiError::new(failure.kind, format!("it reaches no quorum ({})", failure.message))
+            })?;
+        }
         match request {
+            PeerRequest::Group => Ok(PeerAnswer::Group(cx.peer_group())),
             PeerRequest::Invite(applicant) => self.invite_peer(applicant).await,
             // A member of another epoch may have the last copy of a key, so a person decides about it.
             PeerRequest::IsRemoved(group, epoch, member) => Ok(PeerAnswer::IsRemoved(

@@ -283,6 +283,7 @@ impl Machine {
             secret: JoinSecret::new(format!("{number:032}").as_bytes()).expect("is long enough"),
             rejoin: true,
             only_join: false,
+            joins_any_group: false,
             creation_request: None,
             operators: Vec::new(),
         });

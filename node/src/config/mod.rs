@@ -323,6 +323,7 @@ fn formation_section(
         secret,
         rejoin: file.rejoin,
         only_join: file.only_join,
+        joins_any_group: false,
         creation_request: None,
         operators: operators.collect::<Checked<Vec<Name>>>()?,
     }))

@@ -18,8 +18,8 @@ use keyraft_engine::member::{Identity, data_dir};
 use keyraft_engine::transport::pki;
 use keyraft_node::setup::SetupInvitation;
 use keyraft_protocol::{
-    Applicant, ExpectedGroup, JoinAnswer, JoinRequest, PeerAnswer, PeerRequest, Request, Response, Roster,
-    RosterRow, SecretBytes,
+    Applicant, ExpectedGroup, JoinAnswer, JoinRequest, PeerAnswer, PeerGroup, PeerRequest, Request, Response,
+    Roster, RosterRow, SecretBytes,
 };
 use std::os::unix::fs::PermissionsExt;
 use zeroize::Zeroizing;
@@ -249,7 +249,9 @@ fn messages_of_peers() {
     // The recordings have the topology in other answers. Each encoding begins with the codec's version.
     let enrolled = PeerAnswer::Enrolled(vec![6], Box::new(topology()));
     assert_eq!(bytes(&enrolled), [&[1, 3, 1, 6], &bytes(&topology())[1..]].concat());
-    fuzz(vec![encoded, bytes(&(Vec::<PeerRequest>::new(), vec![enrolled]))], |input| {
+    let group = PeerAnswer::Group(PeerGroup { id: GROUP, epoch: ClusterEpoch(2), members: 3 });
+    assert_eq!(bytes(&(PeerRequest::Group, &group)), [1, 3, 8, 7, 7, 7, 7, 7, 7, 7, 7, 2, 3]);
+    fuzz(vec![encoded, bytes(&(vec![PeerRequest::Group], vec![enrolled, group]))], |input| {
         codec::decode::<(Vec<PeerRequest>, Vec<PeerAnswer>)>(input, limits::FRAME_UNPROVEN_MAX_BYTES).is_ok()
     });
 }

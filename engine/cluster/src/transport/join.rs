@@ -12,7 +12,7 @@ use super::tcp_listeners::bind_tcp;
 use super::{Handler, Identity, JoinConnector, JoinTarget, LinkError, PeerNetwork, handshake, tls};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{Fingerprint, GroupId, MemberId};
+use keyraft_core::domain::{ClusterEpoch, Fingerprint, GroupId, MemberId};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, Hello, JoinAnswer, JoinRequest, Request, Response};
 use std::io;
 use std::net::SocketAddr;
@@ -86,8 +86,8 @@ impl JoinTarget for JoinClient {
         .boxed()
     }
 
-    fn group(&self) -> Option<GroupId> {
-        Some(self.member.group)
+    fn claimed_group(&self) -> Option<(GroupId, ClusterEpoch)> {
+        Some((self.hello.group?, self.hello.epoch))
     }
 }
 
@@ -95,6 +95,7 @@ impl JoinTarget for JoinClient {
 pub struct JoinClient {
     connection: Connection,
     member: MemberSubject,
+    hello: Hello,
 }
 
 impl JoinClient {
@@ -143,6 +144,6 @@ impl JoinClient {
         let opened = timeout_at(deadline, Connection::open(stream, &hello, PeerMonitor::Pings, None)).await;
         let (connection, theirs) = opened.map_err(|_| no_connection_in_time())??;
         handshake::check_anonymous(&theirs).map_err(LinkError::Refused)?;
-        Ok(Self { connection, member })
+        Ok(Self { connection, member, hello: theirs })
     }
 }

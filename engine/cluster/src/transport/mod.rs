@@ -79,7 +79,7 @@ pub use unix::{SOCKET_PATH_MAX_BYTES, bind_unix, check_socket_path, find_inacces
 use crate::envelope::EnvelopeKeys;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{
-    ClientCertificate, FeatureLevel, Fingerprint, Generation, GroupId, MemberId, PartitionId,
+    ClientCertificate, ClusterEpoch, FeatureLevel, Fingerprint, Generation, GroupId, MemberId, PartitionId,
 };
 use keyraft_protocol::{
     ApiError, ApiResult, Channel, FailureKind, JoinAnswer, JoinRequest, Request, Response, RetryAdvice,
@@ -322,8 +322,8 @@ pub trait JoinTarget: Send + Sync {
     /// Sends a request, and waits at most `deadline` for the answer.
     fn call(&self, request: JoinRequest, deadline: Duration) -> BoxFuture<'_, ApiResult<JoinAnswer>>;
 
-    /// The group that its certificate names. Simulated members have none.
-    fn group(&self) -> Option<GroupId> {
+    /// The group and the epoch that its hello names, without proof. Empty peers and simulated members have none.
+    fn claimed_group(&self) -> Option<(GroupId, ClusterEpoch)> {
         None
     }
 }

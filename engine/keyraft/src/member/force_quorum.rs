@@ -3,6 +3,7 @@
 
 use super::ensure::SetupError;
 use super::runtime::spawn_blocking;
+use super::second_group::refuse_running_peer;
 use crate::{Error, Member, MemberOptions};
 use keyraft_client::domain::ClusterEpoch;
 use keyraft_engine::member::{MemberConfig, RecoveryCheck, RecoveryPlan};
@@ -37,7 +38,8 @@ impl MemberOptions {
     /// Says what [`MemberOptions::force_quorum`] would do with this member, which must be stopped. Changes nothing.
     ///
     /// # Errors
-    /// [`Error::Refused`] if a majority answers. [`Error::Member`] if the directory has no member, or that member runs.
+    /// [`Error::Refused`] if a majority answers, or a [peer](MemberOptions::peers) that has already continued the group.
+    /// [`Error::Member`] if the directory has no member, or that member runs.
     pub async fn examine_survivor(&self) -> Result<Survivor, Error> {
         self.with_plan(async |plan, _| Ok(Survivor::new(plan.check()))).await
     }
@@ -91,12 +93,15 @@ impl MemberOptions {
         &self,
         function: impl AsyncFnOnce(RecoveryPlan, MemberConfig) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let (config, _) = self.resolve_existing().await?;
+        let (config, formation) = self.resolve_existing().await?;
         spawn_blocking(move || {
             let storage = Storage::open(&config.dir).map_err(SetupError::from)?;
             let runtime = Handle::current();
             let plan = runtime.block_on(RecoveryPlan::examine(&config, storage.log, storage.store));
-            runtime.block_on(function(plan.map_err(SetupError::from)?, config))
+            let plan = plan.map_err(SetupError::from)?;
+            let own = (plan.check().group, plan.check().epoch);
+            runtime.block_on(refuse_running_peer(&config, formation, Some(own)))?;
+            runtime.block_on(function(plan, config))
         })
         .await
     }

@@ -4,9 +4,10 @@ use super::ensure::SetupError;
 use super::local_member::LocalMember;
 use super::recovery_key;
 use super::runtime::{spawn, spawn_cancellable};
+use super::second_group::reason_to_stop;
 use super::supervisor::{start_engine, supervise};
 use crate::calls::Link;
-use crate::{Error, Group, blocking};
+use crate::{Error, Group, Restored, blocking};
 use keyraft_client::domain::MemberId;
 use keyraft_client::events::Event;
 use keyraft_client::failover::ClientOptions;
@@ -34,6 +35,7 @@ pub(crate) async fn start(
     formation: Option<Formation>,
     timeout: Duration,
     expects_recovery_key: bool,
+    origin: MemberOrigin,
 ) -> Result<Member, Error> {
     // A library may hang in C_Initialize.
     let limit = config.token.settings.timeouts.open;
@@ -45,6 +47,12 @@ pub(crate) async fn start(
                 limit.as_millis()
             ))
         })??;
+    // It listens before it asks, so of two members that start at once, at least one notices the other.
+    let monitor = engine.monitor();
+    if let Some(reason) = reason_to_stop(&monitor, &config, formation.as_ref(), true).await {
+        engine.stop().await;
+        return Err(Error::Refused(reason));
+    }
     if let Some(note) = short_pin_note(&config.token) {
         tracing::info!(code = Event::CheckWarning.code(), "{note}");
     }
@@ -64,7 +72,7 @@ pub(crate) async fn start(
     }
     let running = Mutex::new(Some(Running { supervisor, stop }));
     let announced = OnceCell::new();
-    Ok(Member(Arc::new(Shared { id, address, announced, running, failure, local, group, timeout })))
+    Ok(Member(Arc::new(Shared { id, origin, address, announced, running, failure, local, group, timeout })))
 }
 
 /// Waits until the member's own row in the member list is as expected.
@@ -117,6 +125,20 @@ impl From<SetupError> for Error {
     }
 }
 
+/// What the call that has started a member did to get its group.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum MemberOrigin {
+    /// The data directory had the member already.
+    Existing,
+    /// It has created a new, empty group.
+    Created,
+    /// It has joined a group.
+    Joined,
+    /// It has restored a backup, so the group lacks all later changes.
+    Restored(Box<Restored>),
+}
+
 /// A member that runs in this process. Clones refer to the same member. If the last one is dropped, the member ends like
 /// a process that was killed, and can be started again.
 ///
@@ -147,6 +169,7 @@ pub struct Member(Arc<Shared>);
 
 struct Shared {
     id: MemberId,
+    origin: MemberOrigin,
     /// The address that it advertises.
     address: String,
     /// Set when the wait for its announcement has ended.
@@ -183,6 +206,12 @@ impl Member {
     /// The keys of its group. Operations run in its own token, or at another member if that fails.
     pub fn group(&self) -> &Group {
         &self.0.group
+    }
+
+    /// How it got its group at this start. Only the peer whose address comes first in alphabetical order creates or
+    /// restores a group. The others join it.
+    pub fn origin(&self) -> &MemberOrigin {
+        &self.0.origin
     }
 
     /// Like [`Member::group`], for another partition than `default`.
@@ -263,8 +292,8 @@ impl Member {
         Ok(self.group().admin().invite(options).await?.to_string())
     }
 
-    /// Resolves with the reason when the member cannot continue, for example because its disk has failed, or when
-    /// a clone has stopped it.
+    /// Resolves with the reason when the member cannot continue, for example because its disk has failed or its
+    /// peers [have another group](crate::MemberOptions::open), or when a clone has stopped it.
     pub async fn failed(&self) -> String {
         let mut failure = self.0.failure.clone();
         let reason = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());

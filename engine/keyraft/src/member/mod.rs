@@ -10,7 +10,7 @@
 //!
 //! `MemberOptions` fills in the engine's settings. Whether the member comes from a new group, an invitation, its
 //! peers or a backup, `ensure` brings it up, as it does for the commands. Every way to start takes its settings from
-//! `MemberOptions::resolve`, which adds what follows from the peers' secret.
+//! `MemberOptions::resolve`, which adds what follows from the peers' secret, and ends in `MemberOptions::run`.
 
 #[doc(hidden)]
 pub mod ensure; // brings up a member, also for the commands
@@ -23,5 +23,6 @@ pub(crate) mod peers; // a group that forms itself
 pub(crate) mod recovery_key;
 pub(crate) mod restore;
 pub(crate) mod runtime; // the threads of members
+mod second_group; // stops a member beside a second group
 mod supervisor; // restarts the engine
 mod token_pin; // the PIN of an embedded token that the program has given none

@@ -1,16 +1,15 @@
 //! The settings with which a member in this process is created and started.
 
 use super::ensure::{Ensured, NewToken, Origin, ensure_member, existing_member};
-use super::handle::{Member, start};
-use super::peers::refuse_peer_of_other_group;
-use super::runtime::{spawn, spawn_blocking, spawn_cancellable};
+use super::handle::{Member, MemberOrigin, start};
+use super::runtime::{BoxFuture, spawn, spawn_blocking, spawn_cancellable};
 use super::{recovery_key, token_pin};
 use crate::error::fill_random;
-use crate::{Error, KmipOptions, Peers};
+use crate::{Error, KmipOptions, Peers, Restored};
 use keyraft_client::protocol::SecretBytes;
 use keyraft_custody::admission::{Domain, Invitation, JoinSecret};
 use keyraft_engine::formation::Formation;
-use keyraft_engine::member::{DataDirError, InitGroup, InvalidSetting, MemberConfig, data_dir};
+use keyraft_engine::member::{DataDirError, FIRST_MEMBER, InitGroup, InvalidSetting, MemberConfig, data_dir};
 use keyraft_engine::raft::TimingsError;
 use keyraft_engine::virtual_slot::pin;
 use keyraft_token::{ModuleSource, Pin, SlotChoice, TokenSettings};
@@ -275,7 +274,7 @@ impl MemberOptions {
     pub async fn create_group(&self, label: impl Into<String>) -> Result<Member, Error> {
         let (config, group) = (self.config_without_peers()?, self.new_group(label.into())?);
         self.check_recovery_choice()?;
-        Ok(self.bring_up(config, Origin::NewGroup(group), None).await?.0)
+        self.bring_up(config, Origin::NewGroup(group), None).await
     }
 
     /// Joins the group of [`Member::invite`] or `keyraft invite`, and starts this member.
@@ -296,7 +295,7 @@ impl MemberOptions {
     pub async fn join(&self, invitation: &str) -> Result<Member, Error> {
         let config = self.config_without_peers()?;
         let invitation = Invitation::parse(invitation).map_err(|error| Error::Refused(error.to_string()))?;
-        Ok(self.bring_up(config, Origin::Invitation(invitation), None).await?.0)
+        self.bring_up(config, Origin::Invitation(invitation), None).await
     }
 
     /// Starts the member in the data directory.
@@ -306,10 +305,11 @@ impl MemberOptions {
     /// options after such a failure, call `create_group` again, which compares them.
     ///
     /// # Errors
-    /// There is none, another process runs it, or its token or disk does not work.
+    /// There is none, another process runs it, its token or disk does not work, or its peers
+    /// [have another group](MemberOptions::open).
     pub async fn start(&self) -> Result<Member, Error> {
         let (config, formation) = self.resolve_existing().await?;
-        spawn(start(config, formation, self.call_timeout(), self.expects_recovery_key())).await
+        self.run(config, formation, MemberOrigin::Existing).await
     }
 
     /// The checked settings and peers. The peers' secret gives a domain and a PIN, unless these options have their own.
@@ -361,31 +361,57 @@ impl MemberOptions {
         config: MemberConfig,
         origin: Origin,
         formation: Option<Formation>,
-    ) -> Result<(Member, Ensured), Error> {
-        let (token, timeout) = (self.new_token()?, self.call_timeout());
+    ) -> Result<Member, Error> {
+        let (options, token) = (self.clone(), self.new_token()?);
         let is_alone = matches!(origin, Origin::NewGroup(_) | Origin::Backup(..));
         let waits_for_peers = matches!(origin, Origin::Peers(..));
-        let expects_recovery_key = !is_alone && self.expects_recovery_key();
         let task = async move {
-            let ensured = Box::pin(ensure_member(&config, token.as_ref(), origin)).await?;
-            // A member starts tasks of its own, so its start is not cancelled.
-            let member =
-                spawn(start(config.clone(), formation.clone(), timeout, expects_recovery_key)).await?;
+            let origin = match Box::pin(ensure_member(&config, token.as_ref(), origin)).await? {
+                Ensured { existed: true, .. } => MemberOrigin::Existing,
+                Ensured { restored: Some(report), .. } => {
+                    MemberOrigin::Restored(Box::new(Restored::new(&report)))
+                }
+                Ensured { member: FIRST_MEMBER, .. } => MemberOrigin::Created,
+                _ => MemberOrigin::Joined,
+            };
+            let member = options.run(config, formation, origin).await?;
             if is_alone {
                 member.wait_for_new_group().await;
-            } else if let Some(formation) = formation {
-                // It listens before it asks, so of two members that start at once, at least one notices the other.
-                if let Err(error) = refuse_peer_of_other_group(&config, Some(ensured.group), &formation).await
-                {
-                    member.stop().await;
-                    return Err(error);
-                }
+            } else if waits_for_peers {
                 member.wait_until_formed().await?;
             }
-            Ok((member, ensured))
+            Ok(member)
         };
         let running = if waits_for_peers { spawn_cancellable(task) } else { spawn(task) };
         running.await
+    }
+
+    /// Starts the member that the data directory has. A member starts tasks of its own, so this is not cancelled.
+    pub(super) fn run(
+        &self,
+        config: MemberConfig,
+        formation: Option<Formation>,
+        origin: MemberOrigin,
+    ) -> BoxFuture<Result<Member, Error>> {
+        let (timeout, expects_recovery_key) = (self.call_timeout(), self.expects_recovery_key());
+        let secret = formation.as_ref().filter(|_| self.stores_pin()).map(|it| it.secret.clone());
+        match &origin {
+            MemberOrigin::Existing => {}
+            MemberOrigin::Created => tracing::info!("this member has created a new, empty group"),
+            MemberOrigin::Joined => tracing::info!("this member has joined its group"),
+            MemberOrigin::Restored(_) => tracing::info!("this member has restored its group from a backup"),
+        }
+        spawn(async move {
+            let member = start(config.clone(), formation, timeout, expects_recovery_key, origin).await?;
+            // Until here, a deployment that fails can go back to the previous secret.
+            if let Some(secret) = secret
+                && let Err(error) = spawn_blocking(move || token_pin::follow_secret(&config, &secret)).await
+            {
+                member.stop().await;
+                return Err(error);
+            }
+            Ok(member)
+        })
     }
 
     pub(crate) fn has_domain(&self) -> bool {

@@ -2,17 +2,14 @@
 
 use super::ensure::{Origin, join_unless_peers_are_empty};
 use super::runtime::spawn_cancellable;
-use crate::{Error, Member, MemberOptions, Restored};
-use keyraft_client::domain::GroupId;
+use crate::{Error, Member, MemberOptions, MemberOrigin, Restored};
 use keyraft_custody::admission::JoinSecret;
 use keyraft_engine::formation::{Formation, check_peers};
-use keyraft_engine::member::{MemberConfig, find_peer_of_other_group};
-use keyraft_engine::transport::Pinned;
 use std::fmt;
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
-/// The label of a group that `open` creates or joins.
+/// The label of a group that `open` creates.
 const LABEL: &str = "keyraft";
 
 /// The members of a group that [forms itself](MemberOptions::open), and the secret that admits them.
@@ -57,8 +54,11 @@ impl Peers {
         Self { addresses, secret, previous_secret: None, rejoin: false, only_join: false }
     }
 
-    /// Replaces the secret. Start one member after the other with the new secret, and with the old one here. The old one
-    /// then admits nobody and opens no data directory, so later starts do not need it.
+    /// Replaces the secret. Start one member after the other with the new secret, and with the old one here. Once a start
+    /// has succeeded, that member admits nobody with the old one, and later starts do not need it.
+    ///
+    /// The token keeps its PIN. So the old secret, with a copy of the data directory from before, also opens later
+    /// copies. If both may be stolen, go on to replace one member after the other, by starting it with an empty directory.
     #[must_use]
     pub fn previous_secret(self, secret: impl Into<String>) -> Self {
         Self { previous_secret: Some(Zeroizing::new(secret.into())), ..self }
@@ -87,6 +87,7 @@ impl Peers {
             peers: peers.map_err(|error| Error::Refused(format!("the list of peers {error}")))?,
             rejoin: self.rejoin,
             only_join: self.only_join,
+            joins_any_group: false,
             creation_request: None,
             operators: Vec::new(),
         })
@@ -123,7 +124,16 @@ impl MemberOptions {
     /// | is empty | anything else | The call waits without a limit, and logs why as the warning KR1313. Drop the future to stop it. |
     ///
     /// The list of peers may change between starts. So a member that has run alone can be given peers with empty
-    /// directories, which join it.
+    /// directories, which join it. [`Member::origin`] says what has happened. The recovery key, the user PIN and the
+    /// locking only describe a new group, which gets the label `keyraft`. An existing group may have others.
+    ///
+    /// Two groups must not both accept changes. So a member is refused, or [fails](Member::failed) later, if a peer with
+    /// the same secret proves one of the following. Its directory stays as it is.
+    ///
+    /// - The group was restored, or has [continued without it](MemberOptions::force_quorum).
+    /// - Most peers run another group.
+    /// - The peer has a larger group, and the own one has at most half as many members as there are peers. At a start, a
+    ///   group of the same size is enough.
     ///
     /// A group without a [recovery key](MemberOptions::recovery_key) has no backups. Each start then logs the warning
     /// KR2306, unless [`MemberOptions::without_recovery_key`] is set.
@@ -143,13 +153,14 @@ impl MemberOptions {
     ///
     /// # Errors
     /// [`Error::Refused`] if an option is wrong, if the data directory has [another secret](Peers::previous_secret), or if
-    /// the peers that answer have another group than this member. Or see [`MemberOptions::form_group`].
+    /// the peers have another group than this member. Or see [`MemberOptions::form_group`].
     pub async fn open(&self) -> Result<Member, Error> {
-        self.form(LABEL.into()).await
+        self.form(None).await
     }
 
-    /// Like [`MemberOptions::open`], for a group with another label than `keyraft`. It replaces a dead member only with
-    /// [`Peers::rejoin`], and a new group needs a decision about its recovery key.
+    /// Like [`MemberOptions::open`], with a label. It joins only a group that has this label, and the recovery key and
+    /// locking of these options. It replaces a dead member only with [`Peers::rejoin`], and a new group needs a decision
+    /// about its recovery key.
     ///
     /// If the data directory is empty, the member joins the group. A new group is created only if **all** peers run and
     /// none has one, so the first call waits for them without a limit, and logs why as the warning KR1313. Drop the
@@ -179,7 +190,7 @@ impl MemberOptions {
         if !peers.only_join && !self.exists() && self.backup.is_none() {
             self.check_recovery_choice()?;
         }
-        self.clone().with_peers(peers).form(label.into()).await
+        self.clone().with_peers(peers).form(Some(label.into())).await
     }
 
     /// [`MemberOptions::restore_group`] with these peers. One peer makes this call. The others join it with
@@ -214,12 +225,13 @@ impl MemberOptions {
         self
     }
 
-    async fn form(&self, label: String) -> Result<Member, Error> {
+    /// Without a label, it joins a group with any settings.
+    async fn form(&self, label: Option<String>) -> Result<Member, Error> {
         let no_peers = || Error::Refused("MemberOptions::open needs MemberOptions::peers".into());
         self.peers.as_ref().ok_or_else(no_peers)?;
-        let group = self.new_group(label)?;
+        let (joins_any_group, group) = (label.is_none(), self.new_group(label.unwrap_or(LABEL.into()))?);
         let (config, formation) = self.resolve().await?;
-        let formation = formation.expect("it has peers");
+        let formation = Formation { joins_any_group, ..formation.expect("it has peers") };
         if let Some((backup, key)) = self.backup.clone().filter(|_| !self.exists()) {
             let search = join_unless_peers_are_empty(
                 config.clone(),
@@ -230,29 +242,9 @@ impl MemberOptions {
             if spawn_cancellable(search).await? {
                 return Ok(self.restore(backup, key, config, Some(formation)).await?.0);
             }
+            let member = self.run(config, Some(formation), MemberOrigin::Joined).await?;
+            return spawn_cancellable(async move { member.wait_until_formed().await.map(|()| member) }).await;
         }
-        Ok(self.bring_up(config, Origin::Peers(formation.clone(), Some(group)), Some(formation)).await?.0)
+        self.bring_up(config, Origin::Peers(formation.clone(), Some(group)), Some(formation)).await
     }
-}
-
-/// Two groups behind one list of peers would both accept changes. `own` is None before a restore.
-pub(super) async fn refuse_peer_of_other_group(
-    config: &MemberConfig,
-    own: Option<GroupId>,
-    formation: &Formation,
-) -> Result<(), Error> {
-    let (address, formation) = (config.advertise.clone(), formation.clone());
-    let asked = async move { find_peer_of_other_group(&address, own, &formation, &Pinned).await };
-    let Some((peer, group)) = spawn_cancellable(asked).await else { return Ok(()) };
-    Err(Error::Refused(match own {
-        Some(own) => format!(
-            "{} has a member of group {own}, but its peer {peer} belongs to group {group}. Groups cannot be merged: \
-             correct the list of peers, or stop the members of the group that you give up, and empty their directories",
-            config.dir.display()
-        ),
-        None => format!(
-            "the peer {peer} runs group {group}, so nothing was restored. To join that group, call \
-             MemberOptions::open. To replace it, stop all of its members, and move their directories away"
-        ),
-    }))
 }

@@ -2,11 +2,11 @@
 
 use super::ensure::Origin;
 use super::options::random_secret;
-use super::peers::refuse_peer_of_other_group;
 use super::runtime::spawn_blocking;
-use crate::{BackupSummary, Error, Member, MemberOptions, blocking};
+use super::second_group::refuse_running_peer;
+use crate::{BackupSummary, Error, Member, MemberOptions, MemberOrigin, blocking};
 use keyraft_engine::formation::Formation;
-use keyraft_engine::member::MemberConfig;
+use keyraft_engine::member::{MemberConfig, RestoreReport};
 use std::path::PathBuf;
 use zeroize::Zeroizing;
 
@@ -22,7 +22,7 @@ pub async fn verify_backup(
     spawn_blocking(move || blocking::verify_backup(path, &key)).await
 }
 
-/// What [`MemberOptions::restore_group`] has restored.
+/// What [`MemberOptions::restore_group`] or [`MemberOptions::restore_if_empty`] has restored.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Restored {
@@ -31,6 +31,15 @@ pub struct Restored {
     /// The keys that the new token does not support, each with the reason. The group keeps them, and they can be used
     /// when a member joins whose token supports them.
     pub unsupported: Vec<String>,
+}
+
+impl Restored {
+    pub(super) fn new(report: &RestoreReport) -> Self {
+        let unsupported = report.unsupported.iter().map(|(object, why)| format!("object {object}: {why}"));
+        let kept =
+            report.unsupported_kept.iter().map(|object| format!("object {object}: it is deleted and kept"));
+        Self { summary: BackupSummary::new(&report.backup), unsupported: unsupported.chain(kept).collect() }
+    }
 }
 
 impl MemberOptions {
@@ -95,9 +104,9 @@ impl MemberOptions {
     /// and then [resume](crate::Admin::resume_all_clients) them, or give them
     /// [new credentials](crate::Admin::replace_client_key). A locked group may need [`MemberOptions::accept_token`].
     ///
-    /// With [`MemberOptions::peers`], this is refused if a peer answers that it has a group, and empty peers can join
-    /// at once. Unlike [`MemberOptions::restore_if_empty`], it does not wait for silent peers, which may still have the
-    /// group. Without peers and a [`MemberOptions::domain`], nobody can join until the member is started with them.
+    /// With [`MemberOptions::peers`], this is refused if a peer runs a member, whatever its secret is, and empty peers
+    /// can join at once. Unlike [`MemberOptions::restore_if_empty`], it does not wait for silent peers, which may still
+    /// have the group. Without peers and a [`MemberOptions::domain`], nobody can join until the member is started with them.
     ///
     /// ```
     /// # doc_group::with_member(async |lost| {
@@ -125,9 +134,7 @@ impl MemberOptions {
             options = options.domain("keyraft", random_secret()?);
         }
         let (config, formation) = options.resolve().await?;
-        if let Some(formation) = &formation {
-            refuse_peer_of_other_group(&config, None, formation).await?;
-        }
+        refuse_running_peer(&config, formation.clone(), None).await?;
         options.restore(backup.into(), recovery_key.into(), config, formation).await
     }
 
@@ -143,13 +150,10 @@ impl MemberOptions {
             .accepting(&self.accepted_tokens)
             .accepting_unconfirmed(self.accepts_unconfirmed_backup)
             .map_err(|error| Error::Refused(error.to_string()))?;
-        let (member, ensured) =
-            self.bring_up(config, Origin::Backup(Box::new(backup), None), formation).await?;
-        let report = ensured.restored.expect("the origin is a backup");
-        let unsupported = report.unsupported.iter().map(|(object, why)| format!("object {object}: {why}"));
-        let kept =
-            report.unsupported_kept.iter().map(|object| format!("object {object}: it is deleted and kept"));
-        let (summary, unsupported) = (BackupSummary::new(&report.backup), unsupported.chain(kept).collect());
-        Ok((member, Restored { summary, unsupported }))
+        let member = self.bring_up(config, Origin::Backup(Box::new(backup), None), formation).await?;
+        let MemberOrigin::Restored(restored) = member.origin().clone() else {
+            unreachable!("it has a backup")
+        };
+        Ok((member, *restored))
     }
 }

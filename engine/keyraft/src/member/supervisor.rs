@@ -3,6 +3,7 @@
 use super::ensure::{SetupError, removed_before_start, storage_call};
 use super::local_member::LocalMember;
 use super::runtime::{BoxFuture, spawn_blocking};
+use super::second_group::wait_for_reason_to_stop;
 use keyraft_client::clock::Clock;
 use keyraft_client::events::Event;
 use keyraft_engine::formation::Formation;
@@ -64,6 +65,12 @@ pub(crate) async fn supervise(
             () = removed_before_start(&config.dir, formation.as_ref()) => {
                 let reason = "the member was removed from its group: stop it, and call open or form_group again".into();
                 FatalError { reason, restart_helps: false }
+            }
+            reason = wait_for_reason_to_stop(engine.monitor(), &config, formation.as_ref()) => {
+                tracing::error!(code = Event::OtherEpochRuns.code(), "the member stops: {reason}");
+                local.stop();
+                failure.send_replace(Some(reason));
+                break;
             }
             _ = &mut stop => break,
         };

@@ -20,24 +20,24 @@ use zeroize::Zeroizing;
 const FILE: &str = "token-pin";
 const FILE_MAX_BYTES: usize = 1024;
 
-/// Returns the PIN, which is stored for `secret` by then. Blocks.
+/// Returns the PIN. A file that only the previous secret opens stays as it is. Blocks.
 pub(super) fn load_or_create(
     config: &MemberConfig,
     secret: &JoinSecret,
     previous: impl FnOnce() -> Result<Option<JoinSecret>, Error>,
 ) -> Result<Zeroizing<String>, Error> {
-    let (dir, path) = (&config.dir, config.dir.join(FILE));
-    let file_error = |error: AtomicFileError| SetupError::from(DataDirError::from(error));
-    let _lock = Storage::lock(dir).map_err(SetupError::from)?;
-    let stored: Option<Envelope> = atomic_file::read(&path, FILE_MAX_BYTES).map_err(file_error)?;
-    let open =
-        |secret: &JoinSecret| secret.open::<Zeroizing<String>>(Binding::TokenPin, stored.as_ref()?).ok();
+    let _lock = Storage::lock(&config.dir).map_err(SetupError::from)?;
+    let stored = read(config)?;
+    let open = |secret: &JoinSecret| decrypt(stored.as_ref(), secret);
     if let Some(pin) = open(secret) {
         return Ok(pin);
     }
-    let pin = match previous()?.as_ref().and_then(open) {
-        Some(pin) => pin,
-        None if discard_unused_token(config).map_err(SetupError::from)? => Zeroizing::new(random_secret()?),
+    match previous()?.as_ref().and_then(open) {
+        Some(pin) => Ok(pin),
+        None if discard_unused_token(config).map_err(SetupError::from)? => {
+            let pin = Zeroizing::new(random_secret()?);
+            write(config, secret, &pin).map(|()| pin)
+        }
         None => {
             let why = match stored {
                 Some(_) => {
@@ -49,15 +49,37 @@ pub(super) fn load_or_create(
                      or restore that file"
                 }
             };
-            return Err(Error::Refused(format!("the data directory {} {why}", dir.display())));
+            Err(Error::Refused(format!("the data directory {} {why}", config.dir.display())))
         }
-    };
+    }
+}
+
+/// Encrypts the PIN of a running member with `secret`, if it came with the previous one. Blocks.
+pub(super) fn follow_secret(config: &MemberConfig, secret: &JoinSecret) -> Result<(), Error> {
+    match (decrypt(read(config)?.as_ref(), secret), &config.token.pin) {
+        (None, Some(pin)) => write(config, secret, pin.expose()),
+        _ => Ok(()),
+    }
+}
+
+fn decrypt(stored: Option<&Envelope>, secret: &JoinSecret) -> Option<Zeroizing<String>> {
+    secret.open(Binding::TokenPin, stored?).ok()
+}
+
+fn read(config: &MemberConfig) -> Result<Option<Envelope>, Error> {
+    atomic_file::read(&config.dir.join(FILE), FILE_MAX_BYTES).map_err(file_error)
+}
+
+fn write(config: &MemberConfig, secret: &JoinSecret, pin: &str) -> Result<(), Error> {
     let mut nonce = [0; 12];
     fill_random(&mut nonce)?;
     let sealed = secret.seal(Binding::TokenPin, &pin, nonce);
     let sealed = sealed.map_err(|error| Error::Member(format!("encrypting the token's PIN: {error}")))?;
-    atomic_file::write(&path, &sealed, FILE_MAX_BYTES).map_err(file_error)?;
-    Ok(pin)
+    atomic_file::write(&config.dir.join(FILE), &sealed, FILE_MAX_BYTES).map_err(file_error)
+}
+
+fn file_error(error: AtomicFileError) -> Error {
+    SetupError::from(DataDirError::from(error)).into()
 }
 
 /// A first start with a mistyped secret leaves a token on which no member has run, and which would refuse the corrected

@@ -35,6 +35,9 @@ impl Values {
     /// Keeps a copy of the values whose names begin with `prefix`. The rest of each name is a field of `T`, and its
     /// content is JSON. A field whose value may be absent is an `Option`, or has a default. Each change decodes all of `T`.
     ///
+    /// A program that contains a member should repeat this call after an error instead of exiting, because correcting a
+    /// bad value needs the majority to which that member belongs.
+    ///
     /// # Errors
     /// [`Error::Undecodable`] if the present values do not fit, and [`Error::Unavailable`] if this [`Group`] has 64
     /// mirrors. Otherwise like [`Values::list`].

@@ -65,10 +65,10 @@ fn service_has_at_most_60_lines() {
 fn service_alone_leads_counts_and_follows_its_configuration() -> Result<(), Box<dyn std::error::Error>> {
     let (dir, mut service) = (tempfile::tempdir()?, example("service"));
     service.arg(dir.path().join("a")).arg(doc_group::address());
-    let (_service, mut lines) = start(service.env("SECRET", "a long random secret that all peers share"));
-    let mut wait_for = |mut expected: Vec<&str>| {
+    service.env("SECRET", "a long random secret that all peers share");
+    let wait_for = |lines: &mut dyn Iterator<Item = String>, mut expected: Vec<&str>| {
         // The service prints about ten lines a second, for ever.
-        for line in lines.by_ref().take(2000) {
+        for line in lines.take(2000) {
             expected.retain(|start| !line.starts_with(start));
             if expected.is_empty() {
                 return;
@@ -76,10 +76,20 @@ fn service_alone_leads_counts_and_follows_its_configuration() -> Result<(), Box<
         }
         panic!("the service has not printed {expected:?}");
     };
-    wait_for(vec!["greeting hello", "leading ", "wrote ", "counted 1", "counted 2"]);
-    let client = keyraft::blocking::Group::connect([dir.path().join("a/keyraft.sock")])?;
-    client.values().put("config/greeting", r#""welcome""#)?;
-    wait_for(vec!["greeting welcome"]);
+    let socket = dir.path().join("a/keyraft.sock");
+    let configure =
+        |text: &str| keyraft::blocking::Group::connect([&socket])?.values().put("config/greeting", text);
+    let (first, mut lines) = start(&mut service);
+    wait_for(&mut lines, vec!["greeting hello", "leading ", "wrote ", "counted 1", "counted 2"]);
+    configure(r#""welcome""#)?;
+    wait_for(&mut lines, vec!["greeting welcome"]);
+
+    configure("no JSON")?;
+    drop(first);
+    let (_second, mut lines) = start(&mut service);
+    wait_for(&mut lines, vec!["unconfigured Undecodable", "counted "]);
+    configure(r#""corrected""#)?;
+    wait_for(&mut lines, vec!["greeting corrected"]);
     Ok(())
 }
 

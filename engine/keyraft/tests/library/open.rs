@@ -2,7 +2,7 @@
 
 use doc_group::address;
 use keyraft::blocking::wait;
-use keyraft::{Error, Member, MemberOptions, Peers, RecoveryKeyPair};
+use keyraft::{Error, Member, MemberOptions, MemberOrigin, Peers, RecoveryKeyPair};
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
@@ -41,6 +41,19 @@ impl Site {
         [0, 1, 2].map(|at| self.with(at, Peers::new(&self.addresses, SECRET)))
     }
 
+    /// Forms a group with the value "first", and stops it.
+    async fn stopped_group(&self) -> Outcome<[MemberOptions; 3]> {
+        let members = open_all(&self.all()).await?;
+        put(&members[0], "first").await?;
+        for member in &members {
+            assert_eq!(get(member).await?, "first");
+        }
+        for member in members {
+            member.stop().await;
+        }
+        Ok(self.all())
+    }
+
     async fn lose(&self, at: usize, member: Member) {
         member.stop().await;
         std::fs::remove_dir_all(self.path(at)).expect("deletes");
@@ -69,6 +82,13 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, Error>, text: &str) {
     assert!(matches!(&result, Err(Error::Refused(why)) if why.contains(text)), "{result:?}");
 }
 
+async fn assert_fails(member: Member, text: &str) {
+    let why = tokio::time::timeout(Duration::from_secs(60), member.failed()).await.expect("fails");
+    assert!(why.contains(text), "{why}");
+    assert_refused(member.group().values().put("k", "too late").await, "stopped");
+    member.stop().await;
+}
+
 /// True if the call has no result for a time in which it has asked its peers several times.
 async fn keeps_waiting(call: impl Future) -> bool {
     tokio::time::timeout(Duration::from_secs(4), call).await.is_err()
@@ -79,6 +99,7 @@ fn program_without_a_runtime_opens_backs_up_and_restores() -> Outcome {
     let site = Site::new();
     let options = site.alone(0, SECRET);
     let member = wait(options.open())?;
+    assert!(matches!(member.origin(), MemberOrigin::Created));
     let group = member.group().blocking();
     group.values().put("k", "first")?;
     assert_eq!(group.admin().partitions()?[0].keep_deleted, Duration::from_secs(7 * 86_400));
@@ -93,18 +114,23 @@ fn program_without_a_runtime_opens_backs_up_and_restores() -> Outcome {
     for _ in 0..2 {
         group.admin().add_recovery_key(&std::fs::read(site.path("vault/recovery.pem"))?)?;
     }
-    group.admin().backup_to_file(site.path("backup"))?;
+    let backup = group.admin().backup_to_file(site.path("backup"))?;
     group.values().put("k", "second")?;
     wait(member.stop());
 
     let restoring = options.clone().restore_if_empty(site.path("backup"), key.private.clone());
     let member = wait(restoring.open())?;
     assert_eq!(wait(get(&member))?, "second", "a member that exists is not replaced");
+    assert!(matches!(member.origin(), MemberOrigin::Existing));
     wait(site.lose(0, member));
 
     let missing = options.restore_if_empty(site.path("other"), key.private);
     assert!(matches!(wait(missing.open()), Err(Error::Io(_))) && !missing.exists(), "it creates no group");
-    assert_eq!(wait(get(&wait(restoring.open())?))?, "first");
+    let member = wait(restoring.open())?;
+    assert!(
+        matches!(member.origin(), MemberOrigin::Restored(restored) if restored.summary == backup.summary)
+    );
+    assert_eq!(wait(get(&member))?, "first");
     Ok(())
 }
 
@@ -146,6 +172,71 @@ async fn directory_opens_only_with_its_secret_which_can_be_replaced() -> Outcome
     assert!(keeps_waiting(site.all()[2].open()).await);
     assert_eq!(get(&site.with(2, peers).open().await?).await?, "first");
     Ok(())
+}
+
+#[tokio::test]
+async fn failed_start_with_a_new_secret_leaves_the_old_one() -> Outcome {
+    let site = Site::new();
+    site.alone(0, SECRET).open().await?.stop().await;
+    let taken = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let peers = Peers::new([&site.addresses[0]], NEW_SECRET).previous_secret(SECRET);
+    let failed = site.with(0, peers).listen(taken.local_addr()?).open().await;
+    assert!(matches!(&failed, Err(Error::Member(why)) if why.contains("cannot listen")), "{failed:?}");
+    put(&site.alone(0, SECRET).open().await?, "first").await
+}
+
+#[tokio::test]
+async fn group_with_another_label_is_joined() -> Outcome {
+    let site = Site::new();
+    let alone = Peers::new([&site.addresses[0]], SECRET);
+    let founder = site.alone(0, SECRET).without_recovery_key().form_group("shop", &alone).await?;
+    put(&founder, "first").await?;
+    let second = site.with(1, Peers::new(&site.addresses[..2], SECRET)).open().await?;
+    assert!(matches!(second.origin(), MemberOrigin::Joined));
+    assert_eq!(get(&second).await?, "first");
+    Ok(())
+}
+
+#[tokio::test]
+async fn member_that_has_run_alone_stops_for_the_group_of_its_peers() -> Outcome {
+    let site = Site::new();
+    let all = site.stopped_group().await?;
+    std::fs::remove_dir_all(site.path(2))?;
+    let c = site.alone(2, SECRET).open().await?;
+    put(&c, "stray").await?;
+    c.stop().await;
+
+    let c = all[2].open().await?;
+    let a = all[0].open().await?;
+    assert_fails(c, "cannot be merged").await;
+    assert_refused(all[2].open().await, "cannot be merged");
+    assert_refused(all[2].start().await, "cannot be merged");
+    let b = all[1].open().await?;
+    b.ready().await?;
+    assert_eq!([get(&a).await?, get(&b).await?], ["first"; 2]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn old_members_stop_if_a_peer_proves_a_later_epoch() -> Outcome {
+    let site = Site::new();
+    let all = site.stopped_group().await?;
+    let c = all[2].force_quorum(&all[2].examine_survivor().await?).await?;
+    assert_refused(all[0].open().await, "later epoch");
+    assert_refused(all[0].examine_survivor().await, "already continued");
+    c.stop().await;
+
+    // With another secret, it proves nothing.
+    let with = |new, old| site.with(2, Peers::new(&site.addresses, new).previous_secret(old));
+    let c = with(NEW_SECRET, SECRET).open().await?;
+    let (a, b) = tokio::try_join!(all[0].open(), all[1].open())?;
+    c.stop().await;
+    b.stop().await;
+
+    let c = with(SECRET, NEW_SECRET).open().await?;
+    assert_refused(all[1].open().await, "later epoch");
+    assert_fails(a, "later epoch").await;
+    put(&c, "second").await
 }
 
 #[tokio::test]
@@ -195,11 +286,15 @@ async fn backup_is_restored_only_if_all_peers_are_empty() -> Outcome {
     put(&a, "later").await?;
 
     site.lose(0, a).await;
-    assert_refused(
-        plain[0].restore_group(site.path("backup"), key.private.clone()).await,
-        "nothing was restored",
-    );
+    for secret in [NEW_SECRET, SECRET] {
+        let options = site.with(0, Peers::new(&site.addresses, secret));
+        assert_refused(
+            options.restore_group(site.path("backup"), key.private.clone()).await,
+            "nothing was restored",
+        );
+    }
     let a = restoring[0].open().await?;
+    assert!(matches!(a.origin(), MemberOrigin::Joined));
     assert_eq!(get(&a).await?, "later");
 
     site.lose(0, a).await;

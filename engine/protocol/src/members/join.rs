@@ -139,6 +139,17 @@ pub enum PeerRequest {
     /// A job asks for the certificate of an operator, with a certificate request in DER. Without a role, an existing
     /// operator keeps its own, and a new one gets full access.
     Enroll(Name, Vec<u8>, Option<OperatorRole>),
+    /// A member asks a peer to prove the other group or epoch that its hello names. It needs no quorum. 0.3.0 lacks it.
+    Group,
+}
+
+/// The group of a peer, as that peer knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerGroup {
+    pub id: GroupId,
+    pub epoch: ClusterEpoch,
+    /// The length of its member list.
+    pub members: usize,
 }
 
 /// A machine that wants to become a member.
@@ -194,4 +205,6 @@ pub enum PeerAnswer {
     Refused(String),
     /// The peer has a group, whose operators have to approve this request first.
     NeedsApproval(ApprovalId),
+    /// The answer to [`PeerRequest::Group`].
+    Group(PeerGroup),
 }
