@@ -159,6 +159,6 @@ pub(crate) fn missing() -> Error {
 pub(crate) fn warn_of_absence() {
     tracing::warn!(
         code = Event::NoRecoveryKey.code(),
-        "the group was created without a recovery key, so it has no backups until Admin::add_recovery_key or 'keyraft recovery-key add': if all tokens are lost, all keys are lost too"
+        "the group was created without a recovery key, so it has no backups until you add one: if all tokens are lost, all keys are lost too"
     );
 }
