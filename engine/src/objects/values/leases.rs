@@ -206,7 +206,7 @@ impl Values {
             values.map(|value| (value, state.partitions().placement(value).partition)).collect()
         });
         let proposal = self.cx.propose(Command::ExpireLeases(self.cx.clock.unix(), due));
-        match self.cx.run_until(self.cx.clock.now() + limits::OVERALL, proposal).await {
+        match self.cx.run_until(self.cx.clock.now() + limits::OVERALL, Box::pin(proposal)).await {
             Ok(CommandResult::Request(RequestState::Value(ValueOutcome::Committed { objects, .. }))) => {
                 let placed = |value| Some((*partitions.get(&value)?, value));
                 self.audit
