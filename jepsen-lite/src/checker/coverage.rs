@@ -108,13 +108,8 @@ impl Counts {
 
     /// The complaints of a run that demands everything.
     fn missing(&self, workload: Workload, faults: &[Fault]) -> Vec<String> {
-        let mut missing =
-            Vec::from_iter(workload.key_ops().iter().flat_map(|op| self.missing_calls("", &op.name())));
-        missing.extend(
-            self.missing_calls("tenant ", TENANT_CALLS).into_iter().filter(|_| workload.has_tenants()),
-        );
-        missing
-            .extend(self.missing_calls("value ", VALUE_CALLS).into_iter().filter(|_| workload.has_values()));
+        // Faults come first, because a finding lists only its first complaints.
+        let mut missing = Vec::new();
         for fault in faults.iter().map(|fault| fault.name()) {
             match self.commits.get(fault) {
                 None => missing.push(format!("no fault '{fault}' left a quorum")),
@@ -125,6 +120,12 @@ impl Counts {
                 missing.push(format!("no value was written during '{fault}'"));
             }
         }
+        missing.extend(workload.key_ops().iter().flat_map(|op| self.missing_calls("", &op.name())));
+        missing.extend(
+            self.missing_calls("tenant ", TENANT_CALLS).into_iter().filter(|_| workload.has_tenants()),
+        );
+        missing
+            .extend(self.missing_calls("value ", VALUE_CALLS).into_iter().filter(|_| workload.has_values()));
         missing
     }
 }
