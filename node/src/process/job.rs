@@ -2,7 +2,7 @@
 //!
 //! A process that is killed cannot end others. So a *supervisor*, a second process of this program, stands between the
 //! caller and the command. It adopts the orphans among its descendants, and ends all of them when the command has exited,
-//! when the caller asks for that, or when the caller has died.
+//! when the caller asks for that, or when the caller has died. If the supervisor is killed, the caller does that itself.
 //!
 //! The command stays in the caller's process group, and so can use the terminal. A group of its own would not even contain
 //! all of its processes, because shells and `timeout` start further groups.
@@ -40,7 +40,8 @@ pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
 impl Signals {
     pub fn receive() -> Result<Self> {
         let ending = FORWARDED.into_iter().filter(|signal| signals::ends_process(&signal.as_raw()));
-        ending.map(|signal| Ok((signal, receive(signal)?))).collect::<Result<_>>().map(Self)
+        let noted = ending.inspect(|signal| signals::note_senders(signal.as_raw()));
+        noted.map(|signal| Ok((signal, receive(signal)?))).collect::<Result<_>>().map(Self)
     }
 
     pub async fn recv(&mut self) -> Signal {
@@ -54,9 +55,8 @@ impl Signals {
 
 fn forward(signal: Signal, to: Pid) {
     // A terminal sends these to its whole foreground group, and many programs skip their cleanup at a second Ctrl-C.
-    let is_typed = [Signal::INT, Signal::QUIT].contains(&signal)
-        && rustix::termios::tcgetpgrp(io::stdin()) == Ok(process::getpgrp());
-    if !is_typed {
+    let has_it = signals::is_typed(signal.as_raw()) && process::getpgid(Some(to)) == Ok(process::getpgrp());
+    if !has_it {
         // The process may have ended already.
         _ = kill_process(to, signal);
     }
@@ -70,6 +70,9 @@ fn to_pid(id: u32) -> Option<Pid> {
 pub(crate) struct Job {
     supervisor: tokio::process::Child,
     signals: Signals,
+    /// The children that this process had before, such as the `tee` of a shell's redirection.
+    others: Vec<u32>,
+    grace: Duration,
 }
 
 impl Job {
@@ -78,12 +81,17 @@ impl Job {
         arguments: impl IntoIterator<Item = OsString>,
         variables: impl IntoIterator<Item = (&'a str, String)>,
         signals: Signals,
+        grace: Duration,
     ) -> Result<Self> {
-        // This path also works after an upgrade has replaced the file.
+        // A stopped caller would lose its permission, while the processes in other groups go on.
+        drop(receive(Signal::TSTP)?);
+        adopt_orphans()?;
+        let others = children(std::process::id());
+        // This path also works after an upgrade has replaced the file. With these names, `killall keyraft` spares it.
         let mut command = tokio::process::Command::new("/proc/self/exe");
-        let supervisor = command.arg0("keyraft").args(arguments).envs(variables).spawn();
+        let supervisor = command.arg0("supervisor").args(arguments).envs(variables).spawn();
         let supervisor = supervisor.map_err(|error| CommandError::io("starting the command", &error))?;
-        Ok(Self { supervisor, signals })
+        Ok(Self { supervisor, signals, others, grace })
     }
 
     /// Forwards signals until all processes have ended, and returns the status of the command.
@@ -92,6 +100,7 @@ impl Job {
             let supervisor = self.supervisor.id().and_then(to_pid);
             tokio::select! {
                 status = self.supervisor.wait() => {
+                    end_descendants(&self.others, self.grace, || !descendants(&self.others).is_empty()).await;
                     return status.map_err(|error| CommandError::io("waiting for the command", &error));
                 }
                 signal = self.signals.recv() => {
@@ -115,8 +124,9 @@ impl Job {
 /// The work of a supervisor for the process `caller`. Processes get `grace` between SIGTERM and SIGKILL.
 pub(crate) async fn supervise(command: &[OsString], caller: u32, grace: Duration) -> Result<ExitStatus> {
     let (mut forwarded, mut exits, mut end) = (Signals::receive()?, receive(Signal::CHILD)?, receive(END)?);
-    process::set_child_subreaper(Some(process::getpid()))
-        .and_then(|()| process::set_parent_process_death_signal(Some(END)))
+    let mut stops = receive(Signal::TSTP)?;
+    adopt_orphans()?;
+    process::set_parent_process_death_signal(Some(END))
         .map_err(|error| CommandError::io("supervising the command", &error.into()))?;
     let check_caller = || match process::getppid() == to_pid(caller) {
         true => Ok(()),
@@ -130,23 +140,37 @@ pub(crate) async fn supervise(command: &[OsString], caller: u32, grace: Duration
                 reap(child, &mut status);
             }
             signal = forwarded.recv() => forward(signal, child),
+            // The shell would go on waiting for the caller, which does not stop.
+            _ = stops.recv() => signal_descendants(&[], Signal::CONT),
             _ = end.recv() => break,
         }
     }
-    signal_descendants(Signal::TERM);
+    end_descendants(&[], grace, || reap(child, &mut status)).await;
+    check_caller()?;
+    status.ok_or_else(|| CommandError::unexpected("the command is still running"))
+}
+
+fn adopt_orphans() -> Result<()> {
+    process::set_child_subreaper(Some(process::getpid()))
+        .map_err(|error| CommandError::io("adopting the command's orphans", &error.into()))
+}
+
+async fn end_descendants(spared: &[u32], grace: Duration, mut is_any_left: impl FnMut() -> bool) {
+    signal_descendants(spared, Signal::TERM);
     let kill_at = Clock.now() + grace;
-    while reap(child, &mut status) {
+    while is_any_left() {
         if Clock.now() >= kill_at + KILL_WAIT {
-            eprintln!("warning: these processes of the command could not be killed: {:?}", descendants());
-            break;
+            eprintln!(
+                "warning: these processes of the command could not be killed: {:?}",
+                descendants(spared)
+            );
+            return;
         }
         if Clock.now() >= kill_at {
-            signal_descendants(Signal::KILL);
+            signal_descendants(spared, Signal::KILL);
         }
         tokio::time::sleep(END_CHECK_INTERVAL).await;
     }
-    check_caller()?;
-    status.ok_or_else(|| CommandError::unexpected("the command is still running"))
 }
 
 fn spawn(words: &[OsString]) -> Result<Pid> {
@@ -172,8 +196,10 @@ fn reap(child: Pid, status: &mut Option<ExitStatus>) -> bool {
     }
 }
 
-fn descendants() -> Vec<u32> {
+/// The running descendants, without these children and theirs.
+fn descendants(spared: &[u32]) -> Vec<u32> {
     let (mut all, mut open) = (Vec::new(), children(std::process::id()));
+    open.retain(|id| !spared.contains(id));
     while let Some(id) = open.pop() {
         all.push(id);
         open.extend(children(id));
@@ -181,8 +207,8 @@ fn descendants() -> Vec<u32> {
     all
 }
 
-fn signal_descendants(signal: Signal) {
-    descendants().into_iter().filter_map(to_pid).for_each(|id| forward(signal, id));
+fn signal_descendants(spared: &[u32], signal: Signal) {
+    descendants(spared).into_iter().filter_map(to_pid).for_each(|id| forward(signal, id));
 }
 
 /// The number that a shell reports for this status.

@@ -13,6 +13,7 @@ use libc::{SIGALRM, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGXCPU,
 use parking_lot::Mutex;
 use std::io;
 use std::os::unix::process::CommandExt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The signals with which people, supervisors and limits end a process, apart from SIGKILL.
@@ -38,6 +39,29 @@ pub(crate) async fn hangup() -> &'static str {
         _ => std::future::pending().await,
     };
     "SIGHUP"
+}
+
+/// Whether the last SIGINT or SIGQUIT came from a terminal, and not from a process.
+static IS_TYPED: AtomicBool = AtomicBool::new(false);
+
+pub(super) fn is_typed(number: c_int) -> bool {
+    [SIGINT, SIGQUIT].contains(&number) && IS_TYPED.load(Ordering::SeqCst)
+}
+
+/// Prepares [`is_typed`]. It must precede [`receive`], whose handler calls the earlier one, but does not tell the sender.
+pub(super) fn note_senders(number: c_int) {
+    extern "C" fn note(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::c_void) {
+        // SAFETY: with SA_SIGINFO, the kernel passes a valid structure.
+        IS_TYPED.store(unsafe { (*info).si_code } == libc::SI_KERNEL, Ordering::SeqCst);
+    }
+    if [SIGINT, SIGQUIT].contains(&number) {
+        // SAFETY: zeros are a valid value of this structure, and the handler only stores to an atomic variable.
+        unsafe {
+            let mut action: libc::sigaction = std::mem::zeroed();
+            (action.sa_sigaction, action.sa_flags) = (note as *const () as usize, libc::SA_SIGINFO);
+            libc::sigaction(number, &raw const action, std::ptr::null_mut());
+        }
+    }
 }
 
 /// Asks the kernel to kill the command's process when this thread ends.

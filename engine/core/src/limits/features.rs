@@ -318,6 +318,8 @@ pub const VALUE_LIFE: std::ops::RangeInclusive<Duration> =
 pub const VALUE_LEASE_LIFE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The leases of one client in one partition, apart from lifetimes and locks.
 pub const VALUE_LEASES_EACH_MAX: usize = 10_000;
+/// The longest lifetime of a lock that an operator releases without approval.
+pub const UNGUARDED_LOCK_LIFE_MAX_MS: u64 = 10 * 60 * 1000;
 /// The values that belong to one lease. One entry deletes them.
 pub const LEASED_VALUES_MAX: usize = 1000;
 /// The values or changes in one page.

@@ -125,18 +125,20 @@ impl IntoFuture for crate::ValueRange {
     }
 }
 
+#[doc(hidden)]
 #[derive(Clone, Debug)]
-struct Query {
-    names: NameRange,
-    after: Option<Position>,
-    limit: Option<usize>,
-    with_data: bool,
-    consistency: Consistency,
+pub struct Query {
+    pub names: NameRange,
+    pub after: Option<Position>,
+    pub limit: Option<usize>,
+    pub with_data: bool,
+    pub consistency: Consistency,
 }
 
+#[doc(hidden)]
 impl Query {
     /// Joins as many of the members' pages as the limit needs.
-    async fn fetch(&self, objects: &Objects<'_>) -> Result<ValuePage, ValueError> {
+    pub async fn fetch(&self, objects: &Objects<'_>) -> Result<ValuePage, ValueError> {
         let (mut values, mut after, mut restarts) = (Vec::new(), self.after.clone(), 0);
         loop {
             let page = match (&self.names, &self.after, self.limit) {

@@ -10,6 +10,7 @@
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{Expiry, LogIndex, ObjectId, PartitionId, Principal, ValueLeaseId, ValueOutcome};
+use keyraft_core::limits::UNGUARDED_LOCK_LIFE_MAX_MS;
 use keyraft_core::limits::{LEASED_VALUES_MAX, VALUE_LEASES_EACH_MAX, VALUE_LIFE};
 use keyraft_core::mutant::{self, Mutant};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -17,9 +18,6 @@ use std::time::Duration;
 
 use crate::objects::writer::ObjectWriter;
 use crate::{Applied, Author, CommandResult, Effects, Rejection, RequestState, State, malformed};
-
-/// The longest lifetime of a lock that an operator releases without approval.
-const UNGUARDED_LIFE_MS: u64 = 10 * 60 * 1000;
 
 /// What a client does to a lease once. The order of the variants is the log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -220,7 +218,7 @@ impl State {
         let is_lock = self
             .leases
             .get(id)
-            .is_some_and(|row| row.owner.who.is_operator() && row.life_ms <= UNGUARDED_LIFE_MS)
+            .is_some_and(|row| row.owner.who.is_operator() && row.life_ms <= UNGUARDED_LOCK_LIFE_MAX_MS)
             && self.data_object(ObjectId(id.0)).is_some_and(|entry| entry.version == 1);
         self.leases.values_of(id).filter(|_| !is_lock).collect()
     }

@@ -157,25 +157,16 @@ impl Action for KeyPurge {
         if ids.is_empty() {
             return Ok(CommandOutput::new(format!("the partition '{partition}' has no deleted keys"), json));
         }
-        purge(objects, partition, &ids, &list, should_ask(self.yes, global.json)).await?;
+        if should_ask(self.yes, global.json) {
+            confirm_purge(partition, &list)?;
+        }
+        objects.change_each(partition, PartitionChange::Purge, &ids).await?;
         Ok(CommandOutput::new(format!("purged:{list}"), json))
     }
 }
 
-/// Erases what a partition keeps of these objects. `list` describes that in the question.
-pub(crate) async fn purge(
-    objects: &Objects<'_>,
-    partition: &Name,
-    ids: &[ObjectId],
-    list: &str,
-    asks: bool,
-) -> Result<()> {
-    if asks {
-        confirm(&format!(
-            "This purges from the partition '{partition}':{list}\nOnly a backup can undo that."
-        ))?;
-    }
-    Ok(objects.change_each(partition, PartitionChange::Purge, ids).await?)
+pub(crate) fn confirm_purge(partition: &Name, list: &str) -> Result<()> {
+    confirm(&format!("This purges from the partition '{partition}':{list}\nOnly a backup can undo that."))
 }
 
 impl KeyPurge {

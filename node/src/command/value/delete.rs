@@ -1,10 +1,10 @@
 //! `value delete`.
 
 use keyraft_core::domain::Revision;
-use keyraft_protocol::{Consistency, NameRange, ValueCondition};
+use keyraft_protocol::{NameRange, ValueCondition, lock_entry_prefix};
 
 use super::commit::{Fence, Step, check_unprotected};
-use super::read::Listing;
+use super::read::{is_lock_entry, query};
 use super::{counted, name_lines, not_found, prefix};
 use crate::command::prelude::*;
 
@@ -18,10 +18,10 @@ pub struct ValueDelete {
     /// Only if the value has this revision
     #[arg(long, value_name = "REVISION", conflicts_with_all = ["prefix", "all"])]
     if_revision: Option<u64>,
-    /// All values whose names begin with this
+    /// All values whose names begin with this. The entries of a lock need a prefix like NAME#lock-
     #[arg(long, value_parser = prefix)]
     prefix: Option<String>,
-    /// All values of the partition
+    /// All values of the partition, apart from the entries of locks
     #[arg(long, conflicts_with = "prefix")]
     all: bool,
     /// With --prefix or --all: only show what would be deleted
@@ -68,8 +68,14 @@ impl ValueDelete {
     }
 
     async fn delete_listed(&self, objects: &Objects<'_>, global: &Global) -> Result<CommandOutput> {
-        let range = NameRange::Prefix(self.prefix.clone().unwrap_or_default());
-        let rows = Listing::new(range, Consistency::Linearizable).read_all(objects).await?;
+        let prefix = self.prefix.as_deref().unwrap_or_default();
+        let mut rows = query(NameRange::Prefix(prefix.into())).fetch(objects).await?.values;
+        // Deleting its entry would give a lock to a second command while the first one runs.
+        let (listed, names_lock) = (rows.len(), prefix.contains(&lock_entry_prefix("")));
+        rows.retain(|row| names_lock || !is_lock_entry(row));
+        if rows.len() < listed {
+            eprintln!("note: the entries of locks stay, unless the prefix is like 'NAME#lock-'");
+        }
         check_unprotected(objects, &rows).await?;
         let names = Vec::from_iter(rows.iter().map(|row| row.name.clone()));
         let batches = self.fence.batches(rows.into_iter().map(|row| Step {

@@ -1,5 +1,6 @@
 //! `value history` and `value purge`.
 
+use keyraft_core::domain::PartitionChange;
 use keyraft_core::escape::shell_word;
 use keyraft_policy::names::value_name;
 use keyraft_protocol::{Consistency, ValueVersion};
@@ -7,7 +8,7 @@ use keyraft_protocol::{Consistency, ValueVersion};
 use super::read::ReadChoice;
 use super::{counted, not_found};
 use crate::cli::global::default_partition;
-use crate::command::key::deletion::purge;
+use crate::command::key::deletion::confirm_purge;
 use crate::command::prelude::*;
 
 /// List the present and the earlier contents of a value, without showing them. A value keeps its last ten contents for as
@@ -53,7 +54,8 @@ impl ValueHistory {
         let partition = Some(global.partition()).filter(|partition| *partition != default_partition());
         let partition = String::from_iter(partition.map(|partition| format!(" --partition {partition}")));
         let value = printable(&shell_word(&self.name)) + &partition;
-        format!("keyraft value get {value} --version {version} | keyraft value put {value}")
+        let steps = [format!("value get {value} --version {version}"), format!("value put {value}")];
+        steps.map(|step| global.invocation().command(&step)).join(" | ")
     }
 }
 
@@ -69,12 +71,10 @@ impl Action for ValuePurge {
     const EXAMPLES: &[&str] = &["value purge db/password"];
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
-        let (objects, name) = (&client.objects()?, self.name.clone());
-        let versions = objects.value_versions(&name, None, Consistency::Linearizable).await?;
-        let mut deleted = objects.deleted().await?;
-        deleted.retain(|kept| value_name(&kept.record) == Some(name.as_str()));
+        let (objects, name, partition) = (&client.objects()?, self.name.clone(), global.partition());
+        let found @ (versions, deleted) = &self.find(objects).await?;
         let present = versions.first().map(|present| present.object);
-        let ids = Vec::from_iter(deleted.iter().map(|kept| kept.object).chain(present));
+        let ids = Vec::from_iter(deleted.iter().copied().chain(present));
         if ids.is_empty() {
             return Err(not_found(&name));
         }
@@ -85,8 +85,26 @@ impl Action for ValuePurge {
             counted(deleted_values, "deleted value"),
             printable(&name)
         );
-        purge(objects, &global.partition(), &ids, &format!("\n  {what}"), global.should_ask()).await?;
+        if global.should_ask() {
+            confirm_purge(&partition, &format!("\n  {what}"))?;
+            // If the value was replaced or deleted meanwhile, the same request would erase more than was shown.
+            if self.find(objects).await? != *found {
+                let what = "nothing was purged, because the value has changed since the question";
+                return Err(CommandError::new(Exit::ConditionFailed, what, "run the command again"));
+            }
+        }
+        objects.change_each(&partition, PartitionChange::Purge, &ids).await?;
         Ok(CommandOutput::new(format!("purged {what}"), Purged { name, earlier_contents, deleted_values }))
+    }
+}
+
+impl ValuePurge {
+    /// The versions of the value, and the deleted values with its name.
+    async fn find(&self, objects: &Objects<'_>) -> Result<(Vec<ValueVersion>, Vec<ObjectId>)> {
+        let mut deleted = objects.deleted().await?;
+        deleted.retain(|kept| value_name(&kept.record) == Some(self.name.as_str()));
+        let versions = objects.value_versions(&self.name, None, Consistency::Linearizable).await?;
+        Ok((versions, deleted.iter().map(|kept| kept.object).collect()))
     }
 }
 

@@ -5,6 +5,8 @@ use std::time::Instant;
 
 use keyraft::operations::is_temporary;
 use keyraft_client::objects::{Contender, LeaseTerm, LockRequest, ValueError};
+use keyraft_core::domain::RuleScope;
+use keyraft_core::duration::format_seconds;
 use keyraft_core::escape::shell_word;
 use keyraft_protocol::{SecretBytes, lock_entry_prefix};
 
@@ -27,10 +29,11 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// The command gets KEYRAFT_LOCK, for the --holding of commands that change values, and KEYRAFT_FENCING_TOKEN, a number
 /// that is greater for each holder. Signals are forwarded to it, and its exit code is passed on. Processes that it leaves
-/// behind are ended before the lock is released.
+/// behind are ended before the lock is released. Ctrl-Z has no effect.
 ///
 /// If the lock is lost or cannot be renewed in time, or if keyraft is killed, the command and all its descendants get
-/// SIGTERM. SIGKILL follows after a fifth of --life, or at most 10s. The exit code is then 19
+/// SIGTERM. SIGKILL follows after a fifth of --life, or at most 10s. The exit code is then 19. A supervising process
+/// does this: if it is killed together with keyraft, only the command itself ends
 #[derive(Debug, Args)]
 pub struct ValueLock {
     /// Name of the lock
@@ -54,7 +57,8 @@ impl Action for ValueLock {
     const EXAMPLES: &[&str] =
         &["value lock migration -- ./migrate.sh", "value lock nightly --wait 0 --life 5m -- ./report.sh"];
 
-    async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
+    async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
+        self.check_releasable(client, global.partition()).await?;
         // A signal must not end this process once it has an entry in the queue.
         let (objects, mut signals) = (&client.objects()?, Signals::receive()?);
         let mut request = self.request();
@@ -102,12 +106,32 @@ impl ValueLock {
         job::exit_like(runtime(false)?.block_on(job::supervise(&self.command, caller, self.grace()))?)
     }
 
+    /// Without this, each caller would leave an entry in the queue that only an approval could remove.
+    async fn check_releasable(&self, client: Requests<'_>, partition: Name) -> Result<()> {
+        let life_max = limits::UNGUARDED_LOCK_LIFE_MAX_MS / 1000;
+        if self.life <= life_max {
+            return Ok(());
+        }
+        let rules = client.request(typed::approval_rules()).await?.active;
+        if !rules.contains_key(&RuleScope::Group) && !rules.contains_key(&RuleScope::Partition(partition)) {
+            return Ok(());
+        }
+        let what =
+            "under an approval rule, a lock with such a long life could not be released without approval";
+        Err(CommandError::refused(what, format!("use at most --life {}", format_seconds(life_max))))
+    }
+
     fn start_job(&self, contender: &Contender, signals: Signals) -> Result<Job> {
         let held = HeldLock { token: contender.token, entry: contender.entry.clone() };
         let own = format!("value lock --life {} --supervise-for {} held --", self.life, std::process::id());
         let variables =
             [("KEYRAFT_LOCK", held.to_string()), ("KEYRAFT_FENCING_TOKEN", held.token.to_string())];
-        Job::start(own.split(' ').map(OsString::from).chain(self.command.clone()), variables, signals)
+        Job::start(
+            own.split(' ').map(OsString::from).chain(self.command.clone()),
+            variables,
+            signals,
+            self.grace(),
+        )
     }
 
     /// The time between SIGTERM and SIGKILL.

@@ -2,9 +2,10 @@
 
 use std::io::IsTerminal;
 
+use keyraft::operations::Query;
 use keyraft_core::domain::{Expiry, Revision};
 use keyraft_core::names::quoted;
-use keyraft_protocol::{Consistency, ListedValue, NameRange, Position, SecretBytes, ValueDetails};
+use keyraft_protocol::{Consistency, ListedValue, NameRange, SecretBytes, ValueDetails, lock_of};
 
 use super::{not_found, plain_text};
 use crate::command::prelude::*;
@@ -132,8 +133,9 @@ impl Action for ValueList {
             (None, None) => NameRange::Prefix(self.prefix.clone().unwrap_or_default()),
             (from, to) => NameRange::Between(from.clone().unwrap_or_default(), to.clone()),
         };
-        let mut listing = Listing::new(names, self.read.consistency()).at_most(self.limit);
-        let values = Vec::from_iter(listing.read_all(&client.objects()?).await?.iter().map(Row::new));
+        let (limit, consistency) = (self.limit.map(|limit| limit as usize), self.read.consistency());
+        let page = Query { limit, consistency, ..query(names) }.fetch(&client.objects()?).await?;
+        let values = Vec::from_iter(page.values.iter().map(Row::new));
         let cells = values.iter().map(|row| {
             vec![
                 quoted(&row.name).into(),
@@ -144,7 +146,7 @@ impl Action for ValueList {
                 row.details.expires().unwrap_or_default(),
             ]
         });
-        let (revision, more) = (listing.revision, listing.after.is_some());
+        let (revision, more) = (page.revision.0, page.next.is_some());
         let mut text = table(&["NAME", "REVISION", "BYTES", "OBJECT", "VERSION", "EXPIRES"], cells);
         text.extend(more.then_some("\nthere are more values: increase --limit, or begin later with --from"));
         Ok(CommandOutput::new(
@@ -154,63 +156,18 @@ impl Action for ValueList {
     }
 }
 
-/// Reads the pages of a range, which all show the same revision.
-pub(super) struct Listing {
-    names: NameRange,
-    consistency: Consistency,
-    with_data: bool,
-    /// How many further values are wanted. None for all.
-    limit: Option<u32>,
-    after: Option<Position>,
-    is_done: bool,
-    /// Known after the first page.
-    pub revision: u64,
+/// All values in a range, without their contents.
+pub(super) fn query(names: NameRange) -> Query {
+    Query { names, after: None, limit: None, with_data: false, consistency: Consistency::Linearizable }
 }
 
-impl Listing {
-    pub fn new(names: NameRange, consistency: Consistency) -> Self {
-        Self { names, consistency, with_data: false, limit: None, after: None, is_done: false, revision: 0 }
-    }
+/// True for the entry of a contender for a lock.
+pub(super) fn is_lock_entry(row: &ListedValue) -> bool {
+    lock_of(&row.name).is_some() && expiry_of(row) != Expiry::Never
+}
 
-    pub fn at_most(self, limit: Option<u32>) -> Self {
-        Self { limit, ..self }
-    }
-
-    pub fn with_data(self) -> Self {
-        Self { with_data: true, ..self }
-    }
-
-    /// None after the last page.
-    pub async fn read_page(&mut self, objects: &Objects<'_>) -> Result<Option<Vec<ListedValue>>> {
-        if self.is_done {
-            return Ok(None);
-        }
-        let (after, with_data, consistency) = (self.after.take(), self.with_data, self.consistency);
-        let page = match (&self.names, self.limit) {
-            // This request also works while a group is being upgraded.
-            (NameRange::Prefix(prefix), None) => {
-                objects.list_values(prefix, after, with_data, consistency).await?
-            }
-            (names, limit) => {
-                objects
-                    .range_values(names.clone(), after, limit.unwrap_or(u32::MAX), with_data, consistency)
-                    .await?
-            }
-        };
-        let count = u32::try_from(page.values.len()).unwrap_or(u32::MAX);
-        self.limit = self.limit.map(|limit| limit.saturating_sub(count));
-        self.is_done = page.next.is_none() || self.limit == Some(0);
-        (self.after, self.revision) = (page.next, page.revision.0);
-        Ok(Some(page.values))
-    }
-
-    pub async fn read_all(&mut self, objects: &Objects<'_>) -> Result<Vec<ListedValue>> {
-        let mut all = Vec::new();
-        while let Some(page) = self.read_page(objects).await? {
-            all.extend(page);
-        }
-        Ok(all)
-    }
+pub(super) fn expiry_of(row: &ListedValue) -> Expiry {
+    row.details.map_or(Expiry::Never, |details| details.expiry)
 }
 
 /// About how long a value still stays, in milliseconds. None unless it expires.

@@ -1,12 +1,13 @@
 //! `value export` and `value import`.
 
+use keyraft::operations::Query;
 use keyraft_core::domain::Expiry;
 use keyraft_core::names::check_visible;
-use keyraft_protocol::{Consistency, ListedValue, NameRange, ValueCondition, ValuePut, lock_of};
+use keyraft_protocol::{ListedValue, NameRange, ValueCondition, ValuePut};
 
 use super::commit::{Fence, Step, check_unprotected};
 use super::file::{self, EXPORT_MAX_BYTES, Export};
-use super::read::{Listing, time_left};
+use super::read::{expiry_of, is_lock_entry, query, time_left};
 use super::{counted, name_lines, prefix};
 use crate::command::prelude::*;
 use crate::command::streams;
@@ -39,18 +40,18 @@ impl Action for ValueExport {
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
         let (objects, prefix) = (client.objects()?, self.prefix.clone().unwrap_or_default());
         streams::check_writable(self.out.as_deref(), Secrecy::Secret)?;
-        let mut listing =
-            Listing::new(NameRange::Prefix(prefix.clone()), Consistency::Linearizable).with_data();
-        let (mut export, mut left_out) = (Export::default(), 0);
-        while let Some(page) = listing.read_page(&objects).await? {
-            for row in page {
-                if has_running_owner(&row) {
-                    left_out += 1;
-                } else {
-                    let data = row.data.ok_or_else(ApiError::unexpected_answer)?;
-                    export.add(row.name, &data.0, row.details.and_then(time_left));
-                }
+        let page =
+            Query { with_data: true, ..query(NameRange::Prefix(prefix.clone())) }.fetch(&objects).await?;
+        let (mut export, mut left_out, mut look_alike) = (Export::default(), 0, Vec::new());
+        for row in page.values {
+            // Such a value says that some program is running, which a copy must not claim.
+            if is_lock_entry(&row) || matches!(expiry_of(&row), Expiry::With(_)) {
+                left_out += 1;
+                continue;
             }
+            look_alike.extend(check_visible("the name", &row.name).is_err().then(|| row.name.clone()));
+            let data = row.data.ok_or_else(ApiError::unexpected_answer)?;
+            export.add(row.name, &data.0, row.details.and_then(time_left));
             if export.is_too_long() {
                 let what =
                     format!("the export is longer than {EXPORT_MAX_BYTES} bytes, the maximum for an import");
@@ -67,8 +68,14 @@ impl Action for ValueExport {
                 "'keyraft value list' shows the values of a partition",
             ));
         }
-        let fields = Exported { revision: listing.revision, exported: export.count(), left_out };
+        let fields = Exported { revision: page.revision.0, exported: export.count(), left_out };
         streams::write(self.out.as_deref(), &export.into_bytes(), Encoding::Raw, Secrecy::Secret)?;
+        if !look_alike.is_empty() {
+            eprintln!(
+                "warning: these names look like others, so an import cannot create them until you change them in the file:{}",
+                name_lines(&look_alike)
+            );
+        }
         let mut text =
             format!("exported {} at revision {}", counted(fields.exported, "value"), fields.revision);
         if left_out > 0 {
@@ -80,19 +87,6 @@ impl Action for ValueExport {
         }
         Ok(CommandOutput::new(text, fields))
     }
-}
-
-/// True for a value that says that some program is running, which a copy must not claim.
-fn has_running_owner(row: &ListedValue) -> bool {
-    match expiry_of(row) {
-        Expiry::Never => false,
-        Expiry::After(_) => lock_of(&row.name).is_some(),
-        Expiry::With(_) => true,
-    }
-}
-
-fn expiry_of(row: &ListedValue) -> Expiry {
-    row.details.map_or(Expiry::Never, |details| details.expiry)
 }
 
 /// Store the values of a file that 'keyraft value export' has written. Values that already have their content are not
@@ -118,11 +112,20 @@ impl Action for ValueImport {
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let (wanted, objects) = (file::read_export(self.file.as_deref())?, &client.objects()?);
         let present = self.read_present(objects, &wanted).await?;
-        let Plan { steps, created, replaced, unchanged } = Plan::new(wanted, &present)?;
+        let Plan { steps, created, replaced, unchanged, has_uncompared } = Plan::new(wanted, &present)?;
         if !replaced.is_empty() {
             self.check_replaceable(objects, &replaced, &present).await?;
         }
         let batches = self.fence.batches(steps);
+        // Each repetition would write the first batch again, and need another approval for that.
+        if has_uncompared && !batches.is_atomic() {
+            let what = "nothing was imported, because the file needs several transactions, and cannot be compared with the \
+                        existing values, as under an approval rule";
+            return Err(CommandError::refused(
+                what,
+                "divide the file into parts of up to 128 values and 512 KiB",
+            ));
+        }
         let mut plan = format!(
             "{}: {} new, {} replaced and {unchanged} unchanged{}",
             counted(created.len() + replaced.len() + unchanged, "value"),
@@ -158,17 +161,16 @@ impl ValueImport {
             return Ok(BTreeMap::new());
         };
         let common = first.chars().zip(last.chars()).map_while(|(a, b)| (a == b).then_some(a)).collect();
-        let rows =
-            Listing::new(NameRange::Prefix(common), Consistency::Linearizable).read_all(objects).await?;
+        let rows = query(NameRange::Prefix(common)).fetch(objects).await?.values;
         let has_same_size = |row: &ListedValue| {
             wanted.get(&row.name).is_some_and(|put| put.data.0.len() == row.bytes as usize)
         };
         let mut with_data = Vec::new();
         for run in rows.split(|row| !has_same_size(row)).filter(|run| !run.is_empty()) {
-            let listing =
-                Listing::new(NameRange::Between(run[0].name.clone(), None), Consistency::Linearizable);
-            match listing.at_most(run.len().try_into().ok()).with_data().read_all(objects).await {
-                Ok(read) => with_data.extend(read),
+            let names = NameRange::Between(run[0].name.clone(), None);
+            let contents = Query { limit: Some(run.len()), with_data: true, ..query(names) };
+            match contents.fetch(objects).await.map_err(CommandError::from) {
+                Ok(page) => with_data.extend(page.values),
                 // Under an approval rule, an operator cannot list contents. The replacement then needs approval.
                 Err(error) if self.overwrite && error.exit == Exit::Refused => break,
                 Err(error) => return Err(error.about("cannot compare the file with the existing values")),
@@ -204,6 +206,8 @@ struct Plan {
     created: Vec<String>,
     replaced: Vec<String>,
     unchanged: usize,
+    /// True if a replaced value may have the wanted content already.
+    has_uncompared: bool,
 }
 
 impl Plan {
@@ -216,6 +220,7 @@ impl Plan {
                     continue;
                 }
                 Some(row) => {
+                    plan.has_uncompared |= row.data.is_none() && row.bytes as usize == put.data.0.len();
                     plan.replaced.push(name.clone());
                     ValueCondition::IfRevision(row.revision)
                 }

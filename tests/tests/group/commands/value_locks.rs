@@ -10,7 +10,7 @@ const PREPARATION: &str = r#"
     await() { for _ in $(seq 1200); do if "$@"; then return; fi; sleep 0.05; done; return 1; }
     exits() { expected=$1; shift; code=0; "$@" || code=$?; test $code = $expected; }
     queued() { test $($K value list 'job#lock-' | grep -c '^job#') = $1; }
-    gone() { test ! -e /proc/$(cat $1); }
+    gone() { ! grep -qs '^State:.[^Z]' /proc/$(cat $1)/status; }
     cat >stubborn <<'END'
 trap "touch $1.term" TERM
 if [ $1 = command ]; then setsid sh stubborn descendant & fi
@@ -54,11 +54,13 @@ END
         $K value lock job --wait 0 -- sh -c 'sleep 120 & echo $! >left.pid; echo "$KEYRAFT_LOCK" >lock'
         gone left.pid; queued 0
         echo late | exits 19 $K value put count --holding "$(cat lock)"
+        $K value lock job --life 11m -- $K value delete --all
         exits 19 $K value lock job -- $K value delete --prefix 'job#lock-'
 
         for name in bob eve; do $K operator add $name --out $name; done
         $K approval set --required 2 --approvers ann,bob,eve
-        $K value lock job -- true; queued 0"#;
+        exits 4 $K value lock job --life 11m -- true
+        $K value lock job --life 10m -- true; queued 0"#;
     check(&Group::form(&[Embedded]).await, script).await;
 }
 
@@ -81,11 +83,20 @@ END
         nohup $K value lock job -- sh -c 'kill -HUP $$'
 
         cat >asking <<'END'
-trap 'exit 53' INT
-read answer </dev/tty; touch "$answer"; sleep 120 & wait
+trap 'exit 53' INT; trap 'touch continued' CONT
+if [ $1 = reads ]; then read answer </dev/tty; fi
+echo $PPID >supervisor.pid; touch "${answer:-typed}"; for _ in $(seq 1200); do sleep 0.1 || true; done
 END
-        (echo typed; await test -e typed; printf '\003'; await queued 0) |
-            exits 53 env --default-signal script -qec "exec $K value lock job -- sh asking" /dev/null"#;
+        keys() { printf '\032'; await test -e continued; printf '\003'; }
+        from_elsewhere() { kill -INT $(sed -n 's/^PPid://p' /proc/$(cat supervisor.pid)/status); }
+        on_terminal() {
+            rm -f typed continued
+            (echo typed; await test -e typed; $1; await queued 0) |
+                exits 53 env --default-signal script -qec "exec $K value lock job -- $2" /dev/null
+        }
+        on_terminal keys 'sh asking reads'
+        on_terminal keys 'setsid sh asking in-another-group'
+        on_terminal from_elsewhere 'sh asking reads'"#;
     check(&Group::form(&[Embedded]).await, script).await;
 }
 
@@ -95,6 +106,10 @@ async fn no_process_outlives_a_killed_holder_or_a_deleted_entry() {
         stubborn; kill -KILL $holder
         await grep -q 'keyraft was killed' error; ended
         $K value lock job --wait 1m -- true
+
+        stubborn; supervisor=$(cat /proc/$holder/task/*/children | tr -d ' ')
+        test "$(cat /proc/$supervisor/comm)" != keyraft; kill -KILL $supervisor
+        exits 137 wait $holder; gone command.pid; gone descendant.pid; queued 0
 
         stubborn; $K value delete --prefix 'job#lock-'
         exits 19 wait $holder; ended; grep 'was lost' error

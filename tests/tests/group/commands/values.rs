@@ -126,6 +126,7 @@ async fn commands_keep_bytes_exact_and_tell_failures_apart() {
 
     application(&group).await.put("db/\x1b[2J\nforged", "x").await.expect("puts");
     put(&group, "db/\x1b[2J\nforged --allow-empty", b"").await;
+    assert!(run(&group, 0, "value export db/", Exit::Done).await.contains("an import cannot create them"));
     put(&group, "large", &vec![7; 65_536]).await;
     let listed = run(&group, 0, "value list db/", Exit::Done).await;
     assert!(listed.contains("db/\\u001b[2J\\nforged") && !listed.contains("large"), "{listed}");
@@ -181,16 +182,18 @@ async fn watch_marks_the_end_of_a_transaction_and_selects_one_name() {
 }
 
 #[tokio::test]
-async fn deletion_by_prefix_spares_what_was_written_after_its_question() {
+async fn deletion_and_purge_spare_what_was_written_after_their_question() {
     let script = r#"
         for name in db/a db/b; do printf x | $K value put $name; done
         answer() {
             rm -f shown; (for _ in $(seq 1200); do grep -qs 'y/N' shown && break; sleep 0.05; done
-                printf y | $K value put $2 >&2; echo $1) | script -qfec "$K value delete --prefix db/" shown
+                printf y | $K value put $2 >&2; echo $1) | script -qfec "$K value ${3:-delete --prefix db/}" shown
         }
         code=0; answer n other || code=$?; test $code = 4
         code=0; answer y db/b || code=$?; test $code = 13; $K value get db/a
-        answer y db/c; test "$($K value list db/ | grep -o '^db/.')" = db/c"#;
+        answer y db/c; test "$($K value list db/ | grep -o '^db/.')" = db/c
+        code=0; answer y db/c 'purge db/c' || code=$?; test $code = 13
+        eval "$($K value history db/c | sed -n 's/^to get version 1 back: //p')"; $K value get db/c --version 3"#;
     shell(&Group::form(&[Embedded]).await, script).await;
 }
 
