@@ -152,7 +152,7 @@ impl MemberOptions {
             .map_err(|error| Error::Refused(error.to_string()))?;
         let member = self.bring_up(config, Origin::Backup(Box::new(backup), None), formation).await?;
         let MemberOrigin::Restored(restored) = member.origin().clone() else {
-            unreachable!("it has a backup")
+            return Err(Error::Member("the member was not created from the backup".into()));
         };
         Ok((member, *restored))
     }
