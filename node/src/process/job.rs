@@ -13,7 +13,6 @@ use futures::future::select_all;
 use keyraft_core::clock::Clock;
 use rustix::process::{self, Pid, Signal, WaitOptions, kill_process};
 use std::ffi::OsString;
-use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
