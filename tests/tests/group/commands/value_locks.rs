@@ -58,6 +58,7 @@ END
         exits 19 $K value lock job -- $K value delete --prefix 'job#lock-'
 
         for name in bob eve; do $K operator add $name --out $name; done
+        $K recovery-key create --out vault; $K recovery-key add vault/recovery.pem
         $K approval set --required 2 --approvers ann,bob,eve
         exits 4 $K value lock job --life 11m -- true
         $K value lock job --life 10m -- true; queued 0"#;
