@@ -2,7 +2,7 @@
 //!
 //! A process that is killed cannot end others. So a *supervisor*, a second process of this program, stands between the
 //! caller and the command. It adopts the orphans among its descendants, and ends all of them when the command has exited,
-//! when the caller asks for that, or when the caller has died. If the supervisor is killed, the caller does that itself.
+//! when the caller asks for that, or when the caller has died or is silent. If the supervisor is killed, the caller does that itself.
 //!
 //! The command stays in the caller's process group, and so can use the terminal. A group of its own would not even contain
 //! all of its processes, because shells and `timeout` start further groups.
@@ -23,6 +23,8 @@ const FORWARDED: [Signal; 6] =
     [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
 /// Makes a supervisor end its command.
 const END: Signal = Signal::ALARM;
+/// Tells a supervisor that its caller still runs. A process that does not expect it yet ignores it.
+const ALIVE: Signal = Signal::URG;
 /// How often a supervisor looks whether the processes that it ends are gone.
 const END_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// How long it repeats SIGKILL. A process of another user, or one that hangs in the kernel, survives that.
@@ -93,6 +95,12 @@ impl Job {
         Ok(Self { supervisor, signals, others, grace })
     }
 
+    /// Returns a function that lets the command go on for the supervisor's patience.
+    pub fn extender(&self) -> impl Fn() + use<> {
+        let supervisor = self.supervisor.id().and_then(to_pid);
+        move || supervisor.into_iter().for_each(|supervisor| forward(ALIVE, supervisor))
+    }
+
     /// Forwards signals until all processes have ended, and returns the status of the command.
     pub async fn wait(&mut self) -> Result<ExitStatus> {
         loop {
@@ -120,10 +128,16 @@ impl Job {
     }
 }
 
-/// The work of a supervisor for the process `caller`. Processes get `grace` between SIGTERM and SIGKILL.
-pub(crate) async fn supervise(command: &[OsString], caller: u32, grace: Duration) -> Result<ExitStatus> {
+/// The work of a supervisor for the process `caller`. Processes get `grace` between SIGTERM and SIGKILL. They are
+/// also ended if the caller is silent for `patience`, because a stopped caller cannot ask for that.
+pub(crate) async fn supervise(
+    command: &[OsString],
+    caller: u32,
+    grace: Duration,
+    patience: Duration,
+) -> Result<ExitStatus> {
     let (mut forwarded, mut exits, mut end) = (Signals::receive()?, receive(Signal::CHILD)?, receive(END)?);
-    let mut stops = receive(Signal::TSTP)?;
+    let (mut stops, mut alive) = (receive(Signal::TSTP)?, receive(ALIVE)?);
     adopt_orphans()?;
     process::set_parent_process_death_signal(Some(END))
         .map_err(|error| CommandError::io("supervising the command", &error.into()))?;
@@ -133,8 +147,11 @@ pub(crate) async fn supervise(command: &[OsString], caller: u32, grace: Duration
     };
     check_caller()?;
     let (child, mut status) = (spawn(command)?, None);
-    while status.is_none() {
+    let (mut silence, mut was_silent) = (std::pin::pin!(tokio::time::sleep(patience)), false);
+    while status.is_none() && !was_silent {
         tokio::select! {
+            _ = alive.recv() => silence.set(tokio::time::sleep(patience)),
+            () = &mut silence => was_silent = true,
             _ = exits.recv() => {
                 reap(child, &mut status);
             }
@@ -146,6 +163,9 @@ pub(crate) async fn supervise(command: &[OsString], caller: u32, grace: Duration
     }
     end_descendants(&[], grace, || reap(child, &mut status)).await;
     check_caller()?;
+    if was_silent {
+        return Err(CommandError::new(Exit::LockLost, "keyraft was paused, so its command was ended", ""));
+    }
     status.ok_or_else(|| CommandError::unexpected("the command is still running"))
 }
 

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use keyraft_client::objects::{Committed, ValueError};
 use keyraft_core::domain::Revision;
-use keyraft_protocol::{ListedValue, Transaction, ValueCondition, ValuePut, lock_of};
+use keyraft_protocol::{Transaction, ValueCondition, ValuePut, lock_of};
 
 use crate::command::prelude::*;
 
@@ -131,17 +131,14 @@ impl Fence {
 /// The group would refuse only the batch with a protected value, after it has committed the earlier ones.
 pub(super) async fn check_unprotected<'a>(
     objects: &Objects<'_>,
-    values: impl IntoIterator<Item = &'a ListedValue>,
+    values: impl IntoIterator<Item = (&'a str, ObjectId)>,
 ) -> Result<()> {
     let protected = objects.protected().await?;
-    let Some(row) = values.into_iter().find(|row| protected.binary_search(&row.object).is_ok()) else {
+    let Some((name, object)) = values.into_iter().find(|(_, id)| protected.binary_search(id).is_ok()) else {
         return Ok(());
     };
-    let what = format!("nothing was changed, because the value '{}' is protected", printable(&row.name));
-    Err(CommandError::refused(
-        what,
-        format!("leave it out, or run 'keyraft key unprotect id:{}'", row.object),
-    ))
+    let what = format!("nothing was changed, because the value '{}' is protected", printable(name));
+    Err(CommandError::refused(what, format!("leave it out, or run 'keyraft key unprotect id:{object}'")))
 }
 
 pub(super) struct Batches(Vec<Transaction>);

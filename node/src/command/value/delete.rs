@@ -76,7 +76,7 @@ impl ValueDelete {
         if rows.len() < listed {
             eprintln!("note: the entries of locks stay, unless the prefix is like 'NAME#lock-'");
         }
-        check_unprotected(objects, &rows).await?;
+        check_unprotected(objects, rows.iter().map(|row| (row.name.as_str(), row.object))).await?;
         let names = Vec::from_iter(rows.iter().map(|row| row.name.clone()));
         let batches = self.fence.batches(rows.into_iter().map(|row| Step {
             name: row.name,

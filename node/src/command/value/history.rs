@@ -5,6 +5,7 @@ use keyraft_core::escape::shell_word;
 use keyraft_policy::names::value_name;
 use keyraft_protocol::{Consistency, ValueVersion};
 
+use super::commit::check_unprotected;
 use super::read::ReadChoice;
 use super::{counted, not_found};
 use crate::cli::global::default_partition;
@@ -76,8 +77,11 @@ impl Action for ValuePurge {
         let present = versions.first().map(|present| present.object);
         let ids = Vec::from_iter(deleted.iter().copied().chain(present));
         if ids.is_empty() {
-            return Err(not_found(&name));
+            let help =
+                "a value that was deleted without being kept leaves the history for watches within an hour";
+            return Err(CommandError { help: help.into(), ..not_found(&name) });
         }
+        check_unprotected(objects, present.map(|object| (name.as_str(), object))).await?;
         let (earlier_contents, deleted_values) = (versions.len().saturating_sub(1), deleted.len());
         let what = format!(
             "{} and {} with the name '{}'",

@@ -31,7 +31,7 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// that is greater for each holder. Signals are forwarded to it, and its exit code is passed on. Processes that it leaves
 /// behind are ended before the lock is released. Ctrl-Z has no effect.
 ///
-/// If the lock is lost or cannot be renewed in time, or if keyraft is killed, the command and all its descendants get
+/// If the lock is lost or cannot be renewed in time, or if keyraft is killed or stopped, the command and all its descendants get
 /// SIGTERM. SIGKILL follows after a fifth of --life, or at most 10s. The exit code is then 19. A supervising process
 /// does this: if it is killed together with keyraft, only the command itself ends
 #[derive(Debug, Args)]
@@ -81,9 +81,10 @@ impl Action for ValueLock {
                 return Err(error);
             }
         };
+        let extend = job.extender();
         let status = tokio::select! {
             biased;
-            why = self.renew_until_lost(objects, &mut contender) => {
+            why = self.renew_until_lost(objects, &mut contender, extend) => {
                 job.end().await?;
                 // After a restore, the entry is still the first in the queue.
                 leave(objects, &request).await;
@@ -103,7 +104,12 @@ impl ValueLock {
     /// Does not return in the process that supervises the command, unless that fails.
     pub(super) fn supervise_if_asked(&self) -> Result<()> {
         let Some(caller) = self.supervise_for else { return Ok(()) };
-        job::exit_like(runtime(false)?.block_on(job::supervise(&self.command, caller, self.grace()))?)
+        job::exit_like(runtime(false)?.block_on(job::supervise(
+            &self.command,
+            caller,
+            self.grace(),
+            self.patience(),
+        ))?)
     }
 
     /// Without this, each caller would leave an entry in the queue that only an approval could remove.
@@ -137,6 +143,11 @@ impl ValueLock {
     /// The time between SIGTERM and SIGKILL.
     fn grace(&self) -> Duration {
         (Duration::from_secs(self.life) / 5).min(GRACE_MAX)
+    }
+
+    /// For how long the supervisor lets the command run after it has last heard of this process.
+    fn patience(&self) -> Duration {
+        Duration::from_secs(self.life) / 3
     }
 
     /// How long the command may still run without a renewal. After that, SIGKILL just precedes the end of the lock.
@@ -184,7 +195,12 @@ impl ValueLock {
     }
 
     /// Returns why the command has to end. The local clock decides that even while a renewal hangs.
-    async fn renew_until_lost(&self, objects: &Objects<'_>, contender: &mut Contender) -> String {
+    async fn renew_until_lost(
+        &self,
+        objects: &Objects<'_>,
+        contender: &mut Contender,
+        extend: impl Fn(),
+    ) -> String {
         loop {
             let (lease, mut failure) = (contender.lease, None);
             let renewal = async {
@@ -198,9 +214,19 @@ impl ValueLock {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             };
+            let may_run = async {
+                while let left = self.time_to_run(&lease).saturating_sub(self.patience())
+                    && !left.is_zero()
+                {
+                    extend();
+                    tokio::time::sleep(left.min(self.patience() / 8).min(CLOCK_CHECK_INTERVAL)).await;
+                }
+                extend();
+                sleep_until_zero(|| self.time_to_run(&lease)).await;
+            };
             let is_held = tokio::select! {
                 biased;
-                () = sleep_until_zero(|| self.time_to_run(&lease)) => None,
+                () = may_run => None,
                 is_held = renewal => Some(is_held),
             };
             match (is_held, failure) {

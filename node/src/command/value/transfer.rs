@@ -195,7 +195,8 @@ impl ValueImport {
             let help = "add --overwrite to replace them. Together with --dry-run, that lists all of them";
             return Err(CommandError::new(Exit::ConditionFailed, what, help));
         }
-        check_unprotected(objects, names.iter().filter_map(|name| present.get(name))).await
+        let rows = names.iter().filter_map(|name| present.get(name));
+        check_unprotected(objects, rows.map(|row| (row.name.as_str(), row.object))).await
     }
 }
 

@@ -20,8 +20,7 @@ pub struct ValuePut {
     /// File with the content, at most 64 KiB. Standard input by default
     #[arg(long = "in", value_name = "FILE")]
     input: Option<StreamPath>,
-    /// Let the group delete the value after this time, with its earlier contents. Without it, the value stays, even if it
-    /// had a lifetime before
+    /// Let the group delete the value after this time. Without it, the value stays, even if it had a lifetime before
     #[arg(long, value_name = "DURATION", value_parser = lifetime)]
     expires: Option<u64>,
     /// Only if the value has this revision
