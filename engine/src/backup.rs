@@ -220,7 +220,7 @@ impl Backups {
         let complete = state.complete_recovery_keys();
         let text = if self.keyring.recovery_keys(state)?.is_empty() {
             "this group was created without a recovery key, so nothing could decrypt a backup: add one with \
-             'keyraft recovery-key add'"
+             'keyraft recovery-key add', or with the library's add_recovery_key"
         } else if complete.is_empty() {
             "not all keys are rewrapped for the new recovery key yet: see 'keyraft smk show', and try again"
         } else {

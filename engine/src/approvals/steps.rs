@@ -204,7 +204,7 @@ fn of_call(
 fn describe_writes(transaction: &Transaction, objects: &[Option<ObjectId>]) -> String {
     listed(transaction.writes.iter().zip(objects).filter_map(|((_, put), object)| {
         let Some(ValuePut { data, expiry }) = put else {
-            return object.map(|object| format!("delete {object}"));
+            return object.map(|object| format!("delete object {object}"));
         };
         let until = match expiry {
             Expiry::Never => String::new(),
@@ -213,7 +213,8 @@ fn describe_writes(transaction: &Transaction, objects: &[Option<ObjectId>]) -> S
             }
             Expiry::With(lease) => format!(" that end with the lease {lease}"),
         };
-        let verb = object.map_or_else(|| "create a value of".into(), |object| format!("replace {object} by"));
+        let verb =
+            object.map_or_else(|| "create a value of".into(), |object| format!("replace object {object} by"));
         Some(format!("{verb} {} bytes{until}", data.0.len()))
     }))
 }

@@ -39,11 +39,22 @@ impl Content {
         [&[self.number], &self.earlier[..]].concat()
     }
 
-    /// The earlier contents that the value has after a put. `keeps` is false if its partition adds none. A content that expires
-    /// is never kept.
+    /// The earlier contents that the value has after a put. `keeps` is false if its partition adds none.
     pub fn earlier_after_put(self, keeps: bool) -> Vec<u32> {
-        let mut earlier = if keeps && self.lifetime.is_none() { self.versions() } else { self.earlier };
+        let mut earlier = if keeps { self.permanent_versions() } else { self.earlier };
         earlier.truncate(VALUE_VERSIONS_MAX - 1);
         earlier
+    }
+
+    /// What a partition keeps after the deletion.
+    pub fn kept(self) -> Option<Self> {
+        let versions = self.permanent_versions();
+        let (number, earlier) = versions.split_first()?;
+        Some(Self { number: *number, earlier: earlier.into(), ..Self::default() })
+    }
+
+    /// A content that expires is never kept.
+    fn permanent_versions(self) -> Vec<u32> {
+        if self.lifetime.is_none() { self.versions() } else { self.earlier }
     }
 }

@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn value_with_a_short_lifetime_may_go_once_and_leaves_nothing() {
+    fn value_with_a_short_lifetime_may_go_once_and_leaves_what_it_has_replaced() {
         let place = Place { partition: DEFAULT.into(), label: "x".into() };
         let put =
             |number| Change::WriteValue { place: place.clone(), content: Some(number), condition: Always };
@@ -266,8 +266,8 @@ mod tests {
         for (state, is_possible) in [(&state, true), (expired, true), (&state, false)] {
             assert_eq!(model.observe(&[(0, &state.visible())], None, NOW).is_ok(), is_possible);
         }
-        assert_eq!(state.contents[&place].versions(), Vec::from_iter((4..=13).rev()));
-        assert_eq!(expired.after(&Change::UndeleteValue(place)), None);
+        let restored = expired.after(&Change::UndeleteValue(place.clone())).expect("is kept");
+        assert_eq!(restored.contents[&place].versions(), Vec::from_iter((4..=12).rev()));
     }
 
     #[test]

@@ -312,8 +312,8 @@ impl State {
 
     fn delete_value(&mut self, place: &Place) -> Option<()> {
         let content = self.contents.remove(place).filter(|content| !content.protected)?;
-        let is_kept = self.partitions.get(&place.partition)?.keeps_deleted && content.lifetime.is_none();
-        self.deleted_contents.extend(is_kept.then(|| (place.clone(), content)));
+        let keeps = self.partitions.get(&place.partition)?.keeps_deleted;
+        self.deleted_contents.extend(content.kept().filter(|_| keeps).map(|kept| (place.clone(), kept)));
         self.deleted_contents.sort();
         Some(())
     }

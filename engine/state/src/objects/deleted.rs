@@ -147,7 +147,7 @@ impl State {
         self.clone().keep_objects(author, ids, DeletionKind::Ordinary, UnixMillis(0), false)
     }
 
-    /// Keeps all of these objects if their partition wants that, or changes nothing. Values that expire are left out. The time waits if the current entry
+    /// Keeps all of these objects if their partition wants that, or changes nothing. Their time waits if the current entry
     /// `is_revocation`.
     pub(crate) fn keep_objects(
         &mut self,
@@ -166,8 +166,8 @@ impl State {
         let has_finality = self.supports(Feature::Finality);
         let keys = |table: &KeptTable| table.usage(&Scope::Group, &[Pool::Keys]).objects;
         let (mut expected_keys, mut evicted) = (keys(&table), Vec::new());
-        let is_permanent = |id: &&ObjectId| self.leases.expiry_of(**id) == Expiry::Never;
-        for (id, object) in ids.iter().filter(is_permanent).filter_map(|id| Some((*id, self.object(*id)?))) {
+        let mut expiring = Vec::new();
+        for (id, object) in ids.iter().filter_map(|id| Some((*id, self.object(*id)?))) {
             let Placement { protected, bytes, creator_owns, .. } = self.partitions.placement(id);
             let is_own = creator_owns && self.quotas.owner_of(id) == author.owner();
             let row = KeptObject {
@@ -186,6 +186,10 @@ impl State {
                 restoring: None,
                 awaits_finality: (has_finality && is_revocation).then_some(self.applied),
             };
+            if self.leases.expiry_of(id) != Expiry::Never {
+                expiring.push(row);
+                continue;
+            }
             expected_keys += u64::from(row.pool() == Pool::Keys);
             evicted.extend(table.admit(row, has_finality).map_err(|scope| {
                 let whose = match scope {
@@ -205,7 +209,24 @@ impl State {
         }
         evicted.into_iter().for_each(|id| self.earlier.forget(id));
         self.deleted.kept = table;
+        expiring.into_iter().for_each(|row| self.keep_replaced_content(row));
         Ok(())
+    }
+
+    /// A content that expires is never kept. But the permanent one that it has replaced stays for the rest of its time, as the
+    /// deleted value, if there is room.
+    fn keep_replaced_content(&mut self, expiring: KeptObject) {
+        let Some(last) = self.earlier.take_newest(expiring.content.object) else { return };
+        let (mut table, keep_ms) = (self.deleted.kept.clone(), self.earlier_left_ms_of(&last));
+        match table.admit(KeptObject { content: last.content, bytes: last.bytes, keep_ms, ..expiring }, true)
+        {
+            Ok(evicted) => {
+                self.deleted.kept = table;
+                evicted.into_iter().for_each(|id| self.earlier.forget(id));
+            }
+            Err(_) => self.earlier.forget(last.content.object),
+        }
+        self.deleted.marks.expired = self.applied;
     }
 
     /// Ends a creation, in case it is a restore. `created` is empty if it was aborted.

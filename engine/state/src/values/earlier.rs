@@ -29,7 +29,7 @@ pub struct EarlierContent {
     pub version: u32,
     pub written: LogIndex,
     pub replaced: LogIndex,
-    bytes: u32,
+    pub(crate) bytes: u32,
     value: ObjectId,
     partition: PartitionId,
     /// The timer at its first step after the replacement.
@@ -148,8 +148,20 @@ impl EarlierContents {
 
     /// Lets the envelope `to` continue a value, with the version that users have last seen of it in the envelope `from`.
     pub(crate) fn continue_as(&mut self, from: ContentKey, to: ContentKey) {
-        let (rows, version) = (Vec::from_iter(self.of(from.object).copied()), self.version_of(from));
-        self.forget(from.object);
+        self.hand_over(from.object, to, self.version_of(from));
+    }
+
+    /// Takes out the newest earlier content of a value, which continues that value.
+    pub(crate) fn take_newest(&mut self, value: ObjectId) -> Option<EarlierContent> {
+        let newest = *self.of(value).next_back()?;
+        self.remove(newest.content);
+        self.hand_over(value, newest.content, newest.version);
+        Some(newest)
+    }
+
+    fn hand_over(&mut self, value: ObjectId, to: ContentKey, version: u32) {
+        let rows = Vec::from_iter(self.of(value).copied());
+        self.forget(value);
         rows.into_iter().for_each(|row| self.insert(EarlierContent { value: to.object, ..row }));
         self.offsets.extend((version > to.version.0).then(|| (to.object, version - to.version.0)));
     }
@@ -199,14 +211,16 @@ impl State {
         &self.earlier
     }
 
-    /// How long after the timer's last step the oldest earlier content of a partition is still kept at least. It follows
-    /// the partition's present setting.
+    /// How long after the timer's last step an earlier content is still kept at least. It follows its partition's present
+    /// setting.
+    pub(crate) fn earlier_left_ms_of(&self, row: &EarlierContent) -> u64 {
+        let keep_seconds = self.partitions.get(row.partition).map_or(0, |it| it.keep_deleted_seconds);
+        let passed = row.began_ms.map_or(0, |began| self.deleted.timer_ms().saturating_sub(began));
+        keep_seconds.saturating_mul(1000).saturating_sub(passed)
+    }
+
     fn oldest_left_ms(&self, partition: PartitionId) -> Option<(EarlierContent, u64)> {
-        let oldest = self.earlier.oldest_in(partition)?;
-        let keep_ms =
-            self.partitions.get(partition).map_or(0, |row| row.keep_deleted_seconds.saturating_mul(1000));
-        let passed = oldest.began_ms.map_or(0, |began| self.deleted.timer_ms().saturating_sub(began));
-        Some((oldest, keep_ms.saturating_sub(passed)))
+        self.earlier.oldest_in(partition).map(|oldest| (oldest, self.earlier_left_ms_of(&oldest)))
     }
 
     /// The least of those times.

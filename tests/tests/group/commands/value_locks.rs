@@ -139,9 +139,9 @@ async fn lock_is_renewed_and_ends_its_command_while_a_renewal_hangs() {
 async fn paused_holder_cannot_write_and_paused_waiter_asks_again() {
     let script = r#"
         stubborn; $K value lock job --life 8 -- touch started & waiter=$!
-        await queued 2; kill -STOP $holder $waiter; await queued 0
+        await queued 2; kill -STOP $holder $waiter; await queued 0; ended
         printf x | exits 19 $K value put result --holding "$(cat lock)"
         kill -CONT $holder $waiter
-        exits 19 wait $holder; ended; wait $waiter; test -e started"#;
+        exits 19 wait $holder; wait $waiter; test -e started"#;
     check(&Group::form(&[Embedded]).await, script).await;
 }

@@ -72,7 +72,7 @@ fn earlier_contents_do_not_survive_a_move_or_a_full_disk() {
 }
 
 #[test]
-fn nothing_is_kept_of_a_value_that_expires() {
+fn content_that_expires_is_never_kept_but_the_one_before_it_is() {
     let mut state = overwritten(2);
     for version in [3, 4] {
         commit(&mut state, vec![ValueStep::Put(data(1, version), Expiry::After(1000))]);
@@ -85,9 +85,7 @@ fn nothing_is_kept_of_a_value_that_expires() {
     run(&mut state, |_| Command::ExpireLeases(UnixMillis(1), due));
     assert_eq!(state.erasure_point(), state.applied());
     for state in [state, removed] {
-        assert_eq!(
-            (state.deleted().kept(ObjectId(1)), versions(&state, 1), state.leases().count()),
-            (None, vec![], 0)
-        );
+        let kept = state.deleted().kept(ObjectId(1)).map(|row| row.content.version);
+        assert_eq!((kept, versions(&state, 1), state.leases().count()), (Some(Version(2)), vec![1], 0));
     }
 }
