@@ -194,7 +194,10 @@ impl Model {
             seen.extend(equal.into_iter().cloned());
         }
         // A log that is behind, or a backup, may have an undecided change that the group has dropped.
-        if !self.undecided.is_empty() && !self.may_have_forked || states.is_empty() {
+        let may_be_dropped = !self.undecided.is_empty() && !self.may_have_forked;
+        // After a rollback, the members that were read may have another history than the one that has acknowledged a change.
+        let is_unread = |answered: usize| states.iter().all(|(machine, _)| *machine != answered);
+        if may_be_dropped || self.may_have_forked && answered.is_some_and(is_unread) || states.is_empty() {
             self.past.extend(latest);
         }
         if !states.is_empty() {
@@ -268,6 +271,14 @@ mod tests {
         }
         let restored = expired.after(&Change::UndeleteValue(place.clone())).expect("is kept");
         assert_eq!(restored.contents[&place].versions(), Vec::from_iter((4..=12).rev()));
+    }
+
+    #[test]
+    fn change_in_a_history_that_cannot_be_read_yet_is_remembered() {
+        let mut model = Model { may_have_forked: true, ..new_model() };
+        model.record(&create(1), Outcome::Done, NOW);
+        assert_eq!(model.observe(&[(1, &State::initial())], Some(0), NOW), Ok(()));
+        assert_eq!(observe(&mut model, 0, &[1]), Ok(()));
     }
 
     #[test]
