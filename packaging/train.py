@@ -82,6 +82,30 @@ def run_application(config: Path, pin: str, works: list[Callable[[Any, int], Non
                 caller.result()
 
 
+def change_values(operator: Path, number: int) -> None:
+    value = ("--operator", operator, "value")
+    puts = [{"name": name, "text": "x" * 1024} for name in (f"new-{number}", f"value-{number // 4}")]
+    keyraft(*value, "put", f"value-{number // 2}", stdin=bytes(1024))
+    keyraft(*value, "txn", stdin=json.dumps({"put": puts}).encode())
+    keyraft(*value, "get", f"value-{number // 4}")
+    if number % 8 == 0:
+        keyraft(*value, "lock", "lock", "--", "true")
+
+
+def use_values(home: Path) -> None:
+    operator = home / "operator"
+    keyraft("operator", "add", "operator", "--out", operator)
+    watch = [BINARIES / "keyraft", "--operator", operator, "value", "watch", "--with-data"]
+    watchers = [subprocess.Popen(watch, stdout=subprocess.DEVNULL) for _ in range(CALLERS)]
+    try:
+        with ThreadPoolExecutor(CALLERS) as threads:
+            list(threads.map(lambda number: change_values(operator, number), range(600)))
+    finally:
+        for watcher in watchers:
+            watcher.terminate()
+            watcher.wait()
+
+
 def train(home: Path) -> None:
     group = home / "group"
     started = json.loads(keyraft("demo", "--start", group, "--json"))
@@ -92,9 +116,7 @@ def train(home: Path) -> None:
         run_application(home / "application/client.toml", pin, [use_keys, create_keys])
         keyraft("audit", "set", "--partition", "default", "--uses", "true")
         run_application(group / "client.toml", pin, [use_keys])
-        for number in range(200):
-            keyraft("value", "put", f"value-{number // 2}", stdin=bytes(1024))
-            keyraft("value", "get", f"value-{number // 4}")
+        use_values(home)
         keyraft("smk", "rotate", "--wait")
         keyraft("backup", "create", home / "backup")
         keyraft("audit", "verify")

@@ -58,10 +58,12 @@ impl Dispatcher {
                 MemberAnswer::Acknowledged
             }
             MemberRequest::ReadIndex => {
+                self.cx.consensus.note_caller_at(from);
                 let index = self.cx.consensus.read_index().await.map_err(|e| consensus_failure(&e))?;
                 MemberAnswer::ReadIndex(index)
             }
             MemberRequest::Forward(mut request) => {
+                self.cx.consensus.note_caller_at(from);
                 let id = request.take_id();
                 let execute = |request: ClientRequest| {
                     self.guard(Guard::of(&request), move || self.execute_locally(request.with_id(id))).boxed()

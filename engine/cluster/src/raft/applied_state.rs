@@ -16,7 +16,7 @@ use tokio::sync::{Notify, watch};
 use super::uncommitted::{Uncommitted, UncommittedObject};
 
 /// How long written data objects are collected for the reconciler, unless a request needs the index of objects.
-const VALUE_RECONCILE_DELAY: Duration = Duration::from_millis(10);
+const VALUE_RECONCILE_DELAY: Duration = Duration::from_millis(100);
 
 /// The replicated state as this member has applied it. A reader sees a consistent state between two steps,
 /// and finds the envelope of every object in it.

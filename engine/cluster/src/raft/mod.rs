@@ -102,7 +102,6 @@
 //!   with the next entry, or a moment later.
 
 mod applied_state; // the applied state, and what has changed in it
-mod commit_notices; // when followers are told of a commit
 mod conflicts; // what the comparison of histories has found
 mod disk_budget; // when space is freed, and when data is refused
 mod disk_keeper; // keeps the use of the disk within its bound
@@ -116,6 +115,7 @@ mod message; // Raft messages
 #[cfg(feature = "test-hooks")]
 pub mod model_disk; // a simulated disk
 mod node; // the Raft node of a member
+mod pacing; // when followers get their next request
 mod proposals; // group commit
 mod rollback_detector; // detects members with outdated data
 mod rpc_client; // sends Raft requests

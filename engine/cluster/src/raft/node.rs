@@ -7,6 +7,7 @@ use super::history_check::HistoryCheck;
 use super::leader_transfers::LeaderTransfer;
 use super::leader_transfers::LeaderTransfers;
 use super::leadership::{Leadership, has_quorum, watch_metrics};
+use super::pacing::Pacing;
 use super::proposals::{ExpectedProposal, Proposal, Proposals, TermMarker};
 use super::rollback_detector::RollbackDetector;
 use super::rpc_client::{NetworkFactory, RaftTransport};
@@ -50,6 +51,7 @@ pub(super) struct Inner {
     pub(super) disk: Arc<DiskKeeper>,
     /// The entries up to this one are not sent any more, because their purge is overdue.
     pub(super) withheld: Arc<AtomicU64>,
+    pacing: Arc<Pacing>,
     pub(super) rpc_server: RpcServer,
     rollback_detector: Arc<RollbackDetector>,
     pub(super) history: Arc<HistoryCheck>,
@@ -90,7 +92,7 @@ impl Consensus {
             check_no_gap(&mut log, snapshot_store.state().live().last).await?;
             let rollback_detector = Arc::new(RollbackDetector::default());
             let leader_transfers = Arc::new(LeaderTransfers::default());
-            let lease = timings.election_max;
+            let (lease, pacing) = (timings.election_max, Arc::<Pacing>::default());
             let history = Arc::new(HistoryCheck::new(Arc::downgrade(snapshot_store.state()), lease));
             let networks = NetworkFactory::new(
                 me,
@@ -99,6 +101,7 @@ impl Consensus {
                 history.clone(),
                 leader_transfers.clone(),
                 withheld.clone(),
+                pacing.clone(),
             );
             let machine = StateMachine::new(snapshot_store.clone());
             let raft =
@@ -129,6 +132,7 @@ impl Consensus {
                 snapshot_store,
                 disk,
                 withheld,
+                pacing,
                 rpc_server,
                 rollback_detector,
                 history,
@@ -189,6 +193,11 @@ impl Consensus {
         command: Command,
     ) -> Result<(LogIndex, CommandResult), ConsensusError> {
         self.submit(Some(term), command).await
+    }
+
+    /// Notes that a follower has asked on behalf of a caller, who may wait for what that follower applies.
+    pub fn note_caller_at(&self, member: MemberId) {
+        self.inner.pacing.note_caller_at(member);
     }
 
     /// Lets other proposals wait briefly for one that is about to be made.

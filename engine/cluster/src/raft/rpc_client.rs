@@ -1,12 +1,12 @@
 //! Sends Raft requests to other members.
 
-use super::commit_notices::merge_commit_notices;
 use super::history_check::{Admission, HistoryCheck};
 use super::leader_transfers::LeaderTransfers;
 use super::message::{
     AppendRequest, AppendResponse, ComparedResponse, EncodedEntry, Outcome, Part, SnapshotChunk,
     SnapshotChunkResponse, TransferRequest, TransferResponse, VoteMessage, VoteReply, decode, encode,
 };
+use super::pacing::Pacing;
 use super::rollback_detector::{RequiredLog, RollbackDetector};
 use super::state_machine::Snapshot;
 use crate::blocking;
@@ -70,6 +70,7 @@ pub(super) struct NetworkFactory {
     history: Arc<HistoryCheck>,
     leader_transfers: Arc<LeaderTransfers>,
     withheld: Arc<AtomicU64>,
+    pacing: Arc<Pacing>,
     #[new(default)]
     next_snapshot_id: Arc<AtomicU64>,
 }
@@ -85,6 +86,7 @@ impl NetworkFactory {
             history: self.history.clone(),
             leader_transfers: self.leader_transfers.clone(),
             withheld: self.withheld.clone(),
+            pacing: self.pacing.clone(),
             next_snapshot_id: self.next_snapshot_id.clone(),
         }
     }
@@ -113,6 +115,7 @@ pub(super) struct Network {
     leader_transfers: Arc<LeaderTransfers>,
     /// Entries before this index are not sent. openraft purges none while it sends them, but does after an error.
     withheld: Arc<AtomicU64>,
+    pacing: Arc<Pacing>,
     next_snapshot_id: Arc<AtomicU64>,
 }
 
@@ -349,7 +352,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        stream_append_sequential(self, Box::pin(merge_commit_notices(input)), option)
+        let paced = Box::pin(self.pacing.clone().pace(self.target, input));
+        stream_append_sequential(self, paced, option)
     }
 
     async fn vote(

@@ -75,6 +75,8 @@ impl LongPolls {
             }
             let (wakers, next) = self.distribute(prefix, &after, &outcome);
             wakers.into_iter().for_each(Waker::wake);
+            // On a busy machine, the callers that were just woken go before the next request.
+            std::thread::yield_now();
             request = next.map(|after| (after, POLL_WAIT));
         }
     }

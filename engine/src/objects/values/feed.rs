@@ -27,6 +27,8 @@ use crate::timer::ticks;
 
 /// How often a member drops the older changes of values.
 const VALUE_HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How long applied entries are collected while no request needs them.
+const VALUE_FEED_DELAY: Duration = Duration::from_millis(50);
 /// How long a member waits before it tries again to read the envelopes of its values.
 const VALUE_INDEX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -154,7 +156,8 @@ impl Values {
                 _ = tick.tick() => {
                     self.try_read_view(|view, live| self.tidy_view(view, &live.state));
                 }
-                Ok(()) = added.changed() => {}
+                // A request processes the entries itself. Otherwise many at once are cheaper.
+                Ok(()) = added.changed() => sleep(VALUE_FEED_DELAY).await,
                 Ok(()) = new_generations.changed() => {}
             }
         }
