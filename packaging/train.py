@@ -95,7 +95,7 @@ def change_values(operator: Path, number: int) -> None:
 def use_values(home: Path) -> None:
     operator = home / "operator"
     keyraft("operator", "add", "operator", "--out", operator)
-    watch = [BINARIES / "keyraft", "--operator", operator, "value", "watch", "--with-data"]
+    watch: list[str | Path] = [BINARIES / "keyraft", "--operator", operator, "value", "watch", "--with-data"]
     watchers = [subprocess.Popen(watch, stdout=subprocess.DEVNULL) for _ in range(CALLERS)]
     try:
         with ThreadPoolExecutor(CALLERS) as threads:
