@@ -249,9 +249,7 @@ impl<R: SendRequest> ObjectClient<R> {
         let (prefix, mut after, mut holder) = (lock_entry_prefix(lock), None, None);
         loop {
             let page = self.list_values(&prefix, after, with_data, consistency).await?;
-            let entries = page.values.into_iter().filter(|row| {
-                lock_of(&row.name) == Some(lock) && row.details.is_some_and(|it| it.expiry != Expiry::Never)
-            });
+            let entries = page.values.into_iter().filter(|row| row.contended_lock() == Some(lock));
             holder = holder.into_iter().chain(entries).min_by_key(|row: &ListedValue| row.revision);
             after = page.next;
             if after.is_none() {

@@ -7,7 +7,7 @@ use keyraft_core::domain::{ObjectId, Revision, ValueLeaseId, ValueOutcome};
 use keyraft_protocol::{
     ApiError, Change, ChangePage, Consistency, FailureKind, InvalidValue, NameRange, Position, RetryAdvice,
     SecretBytes, SlotAnswer, SlotRequest, Transaction, Value, ValueAnswer, ValueCall, ValueCondition,
-    ValuePage, ValueVersion,
+    ValuePage, ValueVersion, check_value,
 };
 use std::time::Duration;
 
@@ -268,7 +268,7 @@ impl<R: SendRequest> ObjectClient<R> {
         data: Option<SecretBytes>,
         condition: ValueCondition,
     ) -> Result<Option<Revision>, ValueError> {
-        ValueCall::check_write(name, data.as_ref())?;
+        check_value(name, data.as_ref())?;
         let call = |change| ValueCall::Write { change, name: name.into(), data: data.clone(), condition };
         match self.change_values(call).await? {
             ValueAnswer::Written(ValueOutcome::Changed { revision, .. }) => Ok(Some(revision)),

@@ -1,6 +1,6 @@
 //! The answers about values. The order of the variants is the wire format.
 
-use super::Position;
+use super::{Position, contended_lock};
 use crate::SecretBytes;
 use keyraft_core::domain::{Expiry, LogIndex, ObjectId, Revision, ValueOutcome};
 use keyraft_core::limits::{VALUE_MAX_BYTES, VALUE_NAME_MAX_BYTES, VALUE_PAGE_MAX, VALUE_PAGE_MAX_BYTES};
@@ -43,6 +43,17 @@ pub struct ListedValue {
     pub data: Option<SecretBytes>,
     #[serde(skip)] // The answer has it in a later part.
     pub details: Option<ValueDetails>,
+}
+
+impl ListedValue {
+    pub fn expiry(&self) -> Expiry {
+        self.details.map_or(Expiry::Never, |details| details.expiry)
+    }
+
+    /// See [`contended_lock`].
+    pub fn contended_lock(&self) -> Option<&str> {
+        contended_lock(&self.name, self.expiry())
+    }
 }
 
 /// A page of a listing.

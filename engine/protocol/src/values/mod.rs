@@ -7,13 +7,13 @@ pub use answers::{
     ChangePage, DisclosedContent, ListedValue, LockTurn, Value, ValueAnswer, ValueChange, ValueDetails,
     ValuePage, ValueVersion,
 };
-pub use transaction::{InvalidValue, Transaction, ValuePut, check_life, check_value_name};
+pub use transaction::{InvalidValue, Transaction, ValuePut, check_life, check_value, check_value_name};
 
 use crate::declaration::requests;
 use crate::objects::call::{setting, usage};
 use crate::{CallInfo, CallRoute, Change, GuardedCall, SecretBytes};
 use keyraft_core::domain::Feature::{self, Base, Transactions};
-use keyraft_core::domain::{Revision, ValueLeaseId};
+use keyraft_core::domain::{Expiry, Revision, ValueLeaseId};
 use keyraft_core::limits::{VALUE_LEASE_LIFE_MAX, VALUE_NAME_MAX_BYTES, VALUE_WAIT_MAX};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -95,6 +95,11 @@ pub fn lock_entry(lock: &str, random: u64) -> String {
 /// What the names of a lock's entries begin with.
 pub fn lock_entry_prefix(lock: &str) -> String {
     format!("{lock}{LOCK_ENTRY_MARK}")
+}
+
+/// The lock for which this value contends. One that never expires could block it for ever, and so is no entry.
+pub fn contended_lock(name: &str, expiry: Expiry) -> Option<&str> {
+    lock_of(name).filter(|_| expiry != Expiry::Never)
 }
 
 /// The lock of which this is an entry's name.
@@ -240,7 +245,7 @@ impl ValueCall {
             names.filter(|name| !name.is_empty()).try_for_each(check_value_name)
         };
         match self {
-            Self::Write { name, data, .. } => Self::check_write(name, data.as_ref()),
+            Self::Write { name, data, .. } => check_value(name, data.as_ref()),
             Self::Transact(_, transaction) => transaction.check(),
             Self::Get { name, .. } | Self::Versions { name, .. } | Self::AwaitLock { name, .. } => {
                 check_value_name(name)
@@ -258,14 +263,6 @@ impl ValueCall {
             },
             Self::RenewLease(_) | Self::EndLease(..) => Ok(()),
         }
-    }
-
-    /// The same for a put or a delete that has no request id yet.
-    ///
-    /// # Errors
-    /// A size is out of range.
-    pub fn check_write(name: &str, data: Option<&SecretBytes>) -> Result<(), InvalidValue> {
-        transaction::check_write(name, data)
     }
 
     /// The request id of a change that is executed once.

@@ -49,7 +49,7 @@ impl Transaction {
         self.conditions.iter().try_for_each(|(name, _)| check_value_name(name))?;
         let mut written = BTreeSet::new();
         for (name, put) in &self.writes {
-            check_write(name, put.as_ref().map(|put| &put.data))?;
+            check_value(name, put.as_ref().map(|put| &put.data))?;
             if let Some(ValuePut { expiry: Expiry::After(life_ms), .. }) = put {
                 check_life(Duration::from_millis(*life_ms))?;
             }
@@ -109,7 +109,11 @@ pub fn check_value_name(name: &str) -> Result<(), InvalidValue> {
     }
 }
 
-pub(super) fn check_write(name: &str, data: Option<&SecretBytes>) -> Result<(), InvalidValue> {
+/// Checks the sizes of a put or a delete.
+///
+/// # Errors
+/// One is out of range.
+pub fn check_value(name: &str, data: Option<&SecretBytes>) -> Result<(), InvalidValue> {
     match data.map_or(0, |data| data.0.len()) {
         bytes if bytes > VALUE_MAX_BYTES => Err(InvalidValue::TooLarge(bytes)),
         _ => check_value_name(name),

@@ -12,7 +12,7 @@ use keyraft_core::domain::{Expiry, LogIndex, PartitionId, Revision, ValueLeaseId
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_policy::Permit;
-use keyraft_protocol::{ApiResult, Change, LockTurn, NameRange, lock_entry_prefix, lock_of};
+use keyraft_protocol::{ApiResult, Change, LockTurn, NameRange, contended_lock, lock_entry_prefix};
 use keyraft_state::{Command, CommandResult, DataObject, LeaseChange, ObjectChange, RequestState, State};
 use tracing::debug;
 
@@ -103,14 +103,15 @@ fn turn_of(
     name: &str,
     token: Revision,
 ) -> LockTurn {
-    let is_own = |own: &DataObject| state.revisions().at(own.index) == token && own.expiry != Expiry::Never;
+    let is_own = |own: &DataObject| state.revisions().at(own.index) == token;
     let own = index.holders(partition, name).first().map(|own| own.object).filter(is_own);
-    let Some((own, lock)) = own.zip(lock_of(name)) else { return LockTurn::Lost };
+    let Some((own, lock)) = own.and_then(|own| Some((own, contended_lock(name, own.expiry)?))) else {
+        return LockTurn::Lost;
+    };
     let entries = NameRange::Prefix(lock_entry_prefix(lock));
     let has_to_wait = index.values(partition, &entries, None).any(|(other, holder)| {
         (holder.object.index, &**other) < (own.index, name)
-            && holder.object.expiry != Expiry::Never
-            && lock_of(other) == Some(lock)
+            && contended_lock(other, holder.object.expiry) == Some(lock)
     });
     if has_to_wait && !mutant::is_on(Mutant::GrantHeldLock) { LockTurn::Waiting } else { LockTurn::Held }
 }

@@ -4,7 +4,7 @@ use keyraft_core::domain::Revision;
 use keyraft_protocol::{NameRange, ValueCondition, lock_entry_prefix};
 
 use super::commit::{Fence, Step, check_unprotected};
-use super::read::{is_lock_entry, query};
+use super::read::query;
 use super::{counted, name_lines, not_found, prefix};
 use crate::command::prelude::*;
 
@@ -72,7 +72,7 @@ impl ValueDelete {
         let mut rows = query(NameRange::Prefix(prefix.into())).fetch(objects).await?.values;
         // Deleting its entry would give a lock to a second command while the first one runs.
         let (listed, names_lock) = (rows.len(), prefix.contains(&lock_entry_prefix("")));
-        rows.retain(|row| names_lock || !is_lock_entry(row));
+        rows.retain(|row| names_lock || row.contended_lock().is_none());
         if rows.len() < listed {
             eprintln!("note: the entries of locks stay, unless the prefix is like 'NAME#lock-'");
         }

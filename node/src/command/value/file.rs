@@ -8,7 +8,7 @@ use std::io::IsTerminal;
 use data_encoding::BASE64;
 use keyraft_core::domain::{Expiry, Revision};
 use keyraft_core::{duration, text};
-use keyraft_protocol::{SecretBytes, Transaction, ValueCall, ValueCondition, ValuePut, check_value_name};
+use keyraft_protocol::{SecretBytes, Transaction, ValueCondition, ValuePut, check_value, check_value_name};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -91,7 +91,7 @@ impl PutEntry {
             (None, Some(encoded)) => text::base64(&encoded).ok_or("its content is not valid base64")?,
             _ => return Err(r#"it needs exactly one of "text" and "base64""#.into()),
         });
-        ValueCall::check_write(&self.name, Some(&data)).map_err(|why| why.to_string())?;
+        check_value(&self.name, Some(&data)).map_err(|why| why.to_string())?;
         let seconds = self.expires.as_deref().map(lifetime).transpose();
         let seconds = seconds.map_err(|why| format!("\"expires\" is invalid: {why}"))?;
         let expiry = seconds.map_or(Expiry::Never, |seconds| Expiry::After(seconds * 1000));

@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use keyraft::operations::Query;
 use keyraft_core::domain::{Expiry, Revision};
 use keyraft_core::names::quoted;
-use keyraft_protocol::{Consistency, ListedValue, NameRange, SecretBytes, ValueDetails, lock_of};
+use keyraft_protocol::{Consistency, ListedValue, NameRange, SecretBytes, ValueDetails};
 
 use super::{not_found, plain_text};
 use crate::command::prelude::*;
@@ -159,15 +159,6 @@ impl Action for ValueList {
 /// All values in a range, without their contents.
 pub(super) fn query(names: NameRange) -> Query {
     Query { names, after: None, limit: None, with_data: false, consistency: Consistency::Linearizable }
-}
-
-/// True for the entry of a contender for a lock.
-pub(super) fn is_lock_entry(row: &ListedValue) -> bool {
-    lock_of(&row.name).is_some() && expiry_of(row) != Expiry::Never
-}
-
-pub(super) fn expiry_of(row: &ListedValue) -> Expiry {
-    row.details.map_or(Expiry::Never, |details| details.expiry)
 }
 
 /// About how long a value still stays, in milliseconds. None unless it expires.

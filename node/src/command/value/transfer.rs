@@ -7,7 +7,7 @@ use keyraft_protocol::{ListedValue, NameRange, ValueCondition, ValuePut};
 
 use super::commit::{Fence, Step, check_unprotected};
 use super::file::{self, EXPORT_MAX_BYTES, Export};
-use super::read::{expiry_of, is_lock_entry, query, time_left};
+use super::read::{query, time_left};
 use super::{counted, name_lines, prefix};
 use crate::command::prelude::*;
 use crate::command::streams;
@@ -45,7 +45,7 @@ impl Action for ValueExport {
         let (mut export, mut left_out, mut look_alike) = (Export::default(), 0, Vec::new());
         for row in page.values {
             // Such a value says that some program is running, which a copy must not claim.
-            if is_lock_entry(&row) || matches!(expiry_of(&row), Expiry::With(_)) {
+            if row.contended_lock().is_some() || matches!(row.expiry(), Expiry::With(_)) {
                 left_out += 1;
                 continue;
             }
@@ -240,7 +240,7 @@ impl Plan {
 
 /// Lifetimes run down, so it only counts whether there is one.
 fn is_same(row: &ListedValue, put: &ValuePut) -> bool {
-    row.data.as_ref() == Some(&put.data) && (expiry_of(row) == Expiry::Never) == (put.expiry == Expiry::Never)
+    row.data.as_ref() == Some(&put.data) && (row.expiry() == Expiry::Never) == (put.expiry == Expiry::Never)
 }
 
 fields! {
