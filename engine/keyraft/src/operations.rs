@@ -17,6 +17,8 @@ pub use crate::members::changes::INVITATION_LIFE_SECONDS;
 pub use crate::members::removal::{Removed, Urgency, last_removed_named, removed_named};
 pub use crate::partitions::{percent_encode, token_uri};
 pub use crate::values::handle::is_temporary;
+#[cfg(feature = "hsm-member")]
+pub use crate::values::kept::KeptContents;
 pub use crate::values::range::Query;
 pub use crate::values::watch::{to_position, to_watch_position};
 

@@ -83,14 +83,8 @@ pub fn responses() -> Vec<Response> {
     };
     let details = ValueDetails { version: 2, expiry: Expiry::After(1000), left_ms: Some(7) };
     let replaced = Some(LogIndex(9));
-    let earlier = ValueVersion {
-        version: 2,
-        revision: REVISION,
-        object: OBJECT,
-        replaced,
-        bytes: 8,
-        data: Some(data()),
-    };
+    let earlier =
+        ValueVersion { details, revision: REVISION, object: OBJECT, replaced, bytes: 8, data: Some(data()) };
     let others = [
         ValueAnswer::TooOld(REVISION),
         ValueAnswer::Foreign(REVISION),

@@ -221,12 +221,35 @@ impl<R: SendRequest> ObjectClient<R> {
         }
     }
 
-    /// The present and the earlier contents of a value without their data, the newest first. With a `version`, only that
-    /// one, with its data. Empty if there is no such value or version.
+    /// The present and the earlier contents of a value without their data, the newest first. Empty if there is no such value.
     ///
     /// # Errors
     /// Like [`ObjectClient::get_value`].
     pub async fn value_versions(
+        &self,
+        name: &str,
+        consistency: Consistency,
+    ) -> Result<Vec<ValueVersion>, ValueError> {
+        self.read_versions(name, None, consistency).await
+    }
+
+    /// One of those with its data. None if it is not kept.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::get_value`].
+    pub async fn get_value_version(
+        &self,
+        name: &str,
+        version: u32,
+        consistency: Consistency,
+    ) -> Result<Option<Value>, ValueError> {
+        let found = self.read_versions(name, Some(version), consistency).await?.pop();
+        let Some(ValueVersion { details, revision, object, data, .. }) = found else { return Ok(None) };
+        let data = data.ok_or_else(ApiError::unexpected_answer)?;
+        Ok(Some(Value { revision, object, data, details: Some(details) }))
+    }
+
+    async fn read_versions(
         &self,
         name: &str,
         version: Option<u32>,

@@ -1,7 +1,5 @@
 //! The earlier contents of a value.
 
-use keyraft_client::domain::Expiry;
-use keyraft_client::protocol::{ApiError, ValueDetails};
 use keyraft_macros::interface;
 
 use super::handle::{Values, read};
@@ -52,10 +50,9 @@ impl Values {
     /// # Errors
     /// Like [`Values::get`].
     pub async fn history(&self, call: &Call, name: &str) -> Result<Vec<ValueVersion>, Error> {
-        let rows =
-            read(call, async |objects| objects.value_versions(name, None, self.consistency).await).await?;
+        let rows = read(call, async |objects| objects.value_versions(name, self.consistency).await).await?;
         let versions = rows.into_iter().map(|row| ValueVersion {
-            version: row.version,
+            version: row.details.version,
             revision: Revision::new(row.revision),
             bytes: row.bytes as usize,
             is_current: row.replaced.is_none(),
@@ -63,42 +60,26 @@ impl Values {
         Ok(versions.collect())
     }
 
-    /// One of those versions with its content, but without a lifetime or a lease. None if it is not kept.
+    /// One of those versions with its content. None if it is not kept.
     ///
     /// # Errors
     /// Like [`Values::get`].
     pub async fn get_version(&self, call: &Call, name: &str, version: u32) -> Result<Option<Value>, Error> {
-        let rows =
-            read(call, async |objects| objects.value_versions(name, Some(version), self.consistency).await);
-        let Some(row) = rows.await?.pop() else { return Ok(None) };
-        Ok(Some(Value {
-            name: name.into(),
-            revision: Revision::new(row.revision),
-            data: row.data.ok_or_else(ApiError::unexpected_answer)?,
-            details: Some(ValueDetails { version: row.version, expiry: Expiry::Never, left_ms: None }),
-        }))
+        let found =
+            read(call, async |objects| objects.get_value_version(name, version, self.consistency).await);
+        Ok(found.await?.map(|value| Value::new(name, value)))
     }
 
     /// Erases the earlier contents of a value, and the deleted values with this name. The present content stays. Only a
     /// backup can undo this.
     ///
     /// # Errors
-    /// [`Error::Refused`] unless the caller is an operator, as a member in this process is. After another error, it can
-    /// be repeated.
+    /// [`Error::Refused`] unless the caller is an operator, as a member in this process is, or if the value is
+    /// protected. After another error, it can be repeated.
     #[cfg(feature = "hsm-member")]
     pub async fn purge(&self, call: &Call, name: &str) -> Result<(), Error> {
         call.of_operator()?;
-        let consistency = self.linearizable().consistency;
-        let versions =
-            read(call, async |objects| objects.value_versions(name, None, consistency).await).await?;
-        let replaced = versions.iter().find(|row| row.replaced.is_some()).map(|row| row.object);
-        let objects = call.objects().await?;
-        let deleted = objects
-            .deleted()
-            .await?
-            .into_iter()
-            .filter(|kept| keyraft_policy::names::value_name(&kept.record) == Some(name));
-        let purged: Vec<_> = deleted.map(|kept| kept.object).chain(replaced).collect();
-        Ok(objects.purge(&purged).await?)
+        let kept = read(call, async |objects| super::kept::KeptContents::find(objects, name).await).await?;
+        Ok(call.objects().await?.purge(&kept.objects()).await?)
     }
 }

@@ -16,6 +16,8 @@
 pub(crate) mod handle; // writes, reads and lists
 pub(crate) mod history; // earlier contents
 mod inbox; // the changes that a watch has received (pure)
+#[cfg(feature = "hsm-member")]
+pub(crate) mod kept; // what a purge erases
 pub(crate) mod lease;
 pub(crate) mod lock; // locks and elections
 mod long_polls; // the requests in which watches wait

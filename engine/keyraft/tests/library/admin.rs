@@ -120,7 +120,7 @@ async fn only_operators_manage_and_a_folder_connects() {
 }
 
 /// Does what `keyraft operator add` does, and connects with the folder.
-fn remote_operator(dir: &Path, name: &str, is_read_only: bool) -> Group {
+pub fn remote_operator(dir: &Path, name: &str, is_read_only: bool) -> Group {
     let (local, folder, key) = (operator(dir), dir.join(name), pki::new_tls_key().expect("is a key"));
     let signing_request = pki::signing_request(&key).expect("is signed");
     let add = typed::add_operator(name.parse().expect("is a name"), signing_request, is_read_only);

@@ -213,6 +213,28 @@ async fn history_has_ten_contents_and_a_purge_erases_deleted_ones_too() {
 }
 
 #[tokio::test]
+async fn purge_erases_contents_that_its_caller_does_not_see() {
+    let (dir, member) = one_member().await;
+    let values = member.group().values();
+    values.put("a", "leaked").await.expect("puts");
+    values.put("a", "new").await.expect("puts");
+    let later = super::admin::remote_operator(dir.path(), "later", false).values();
+    assert_eq!(later.history("a").await.expect("lists").len(), 1);
+    assert_eq!(values.history("a").await.expect("lists").len(), 2);
+    later.purge("a").await.expect("purges");
+    assert_eq!(values.history("a").await.expect("lists").len(), 1);
+
+    let before = values.put("b", "").await.expect("puts");
+    values.put_expiring("expiring", "leaked", LONG).await.expect("puts");
+    values.put_expiring("expiring", "new", LONG).await.expect("puts");
+    values.purge("expiring").await.expect("purges");
+    let watched = async { values.watch("expiring", before.into()).await?.recv().await };
+    assert!(matches!(watched.await, Err(Error::RevisionTooOld(_))));
+    let present = values.get_version("expiring", 2).await.expect("reads").expect("is present");
+    assert_eq!((present.data(), present.lifetime()), (&b"new"[..], Some(LONG)));
+}
+
+#[tokio::test]
 async fn stream_delivers_whole_revisions_and_ends_with_its_member() {
     let (_dir, member) = one_member().await;
     let values = member.group().values();

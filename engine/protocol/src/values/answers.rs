@@ -107,7 +107,8 @@ impl ChangePage {
 /// The present or an earlier content of a value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ValueVersion {
-    pub version: u32,
+    /// Only the present content can expire.
+    pub details: ValueDetails,
     /// The revision at which it was written.
     pub revision: Revision,
     /// The value's present data object.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keyraft_core::domain::{AttributeRecord, AttributeType as A, Feature, LogIndex, PartitionId};
+use keyraft_core::domain::{AttributeRecord, AttributeType as A, Expiry, Feature, LogIndex, PartitionId};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_policy::names::value_name;
@@ -131,8 +131,12 @@ impl Values {
             if value_name(&record).is_some() {
                 let bytes = u32::try_from(record.bytes(A::VALUE).len()).unwrap_or(u32::MAX);
                 let (revision, replaced) = (state.revisions().at(written), earlier.map(|row| row.replaced));
+                let details = match earlier {
+                    None => self.details_of(state, &holder),
+                    Some(_) => ValueDetails { version, expiry: Expiry::Never, left_ms: None },
+                };
                 versions.push(ValueVersion {
-                    version,
+                    details,
                     revision,
                     object,
                     replaced,

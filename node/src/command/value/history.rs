@@ -1,9 +1,9 @@
 //! `value history` and `value purge`.
 
+use keyraft::operations::KeptContents;
 use keyraft_core::domain::PartitionChange;
 use keyraft_core::escape::shell_word;
-use keyraft_policy::names::value_name;
-use keyraft_protocol::{Consistency, ValueVersion};
+use keyraft_protocol::ValueVersion;
 
 use super::commit::check_unprotected;
 use super::read::ReadChoice;
@@ -28,7 +28,7 @@ impl Action for ValueHistory {
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let name = self.name.clone();
-        let versions = client.objects()?.value_versions(&name, None, self.read.consistency()).await?;
+        let versions = client.objects()?.value_versions(&name, self.read.consistency()).await?;
         if versions.is_empty() {
             let help = "if it was deleted, 'keyraft key restore' may bring it back with its earlier contents";
             return Err(CommandError { help: help.into(), ..not_found(&name) });
@@ -73,16 +73,15 @@ impl Action for ValuePurge {
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         let (objects, name, partition) = (&client.objects()?, self.name.clone(), global.partition());
-        let found @ (versions, deleted) = &self.find(objects).await?;
-        let present = versions.first().map(|present| present.object);
-        let ids = Vec::from_iter(deleted.iter().copied().chain(present));
+        let kept = KeptContents::find(objects, &name).await?;
+        let ids = kept.objects();
         if ids.is_empty() {
             let help =
                 "a value that was deleted without being kept leaves the history for watches within an hour";
             return Err(CommandError { help: help.into(), ..not_found(&name) });
         }
-        check_unprotected(objects, present.map(|object| (name.as_str(), object))).await?;
-        let (earlier_contents, deleted_values) = (versions.len().saturating_sub(1), deleted.len());
+        check_unprotected(objects, kept.present.map(|(object, _)| (name.as_str(), object))).await?;
+        let (earlier_contents, deleted_values) = (kept.earlier, kept.deleted.len());
         let what = format!(
             "{} and {} with the name '{}'",
             counted(earlier_contents, "earlier content"),
@@ -92,7 +91,7 @@ impl Action for ValuePurge {
         if global.should_ask() {
             confirm_purge(&partition, &format!("\n  {what}"))?;
             // If the value was replaced or deleted meanwhile, the same request would erase more than was shown.
-            if self.find(objects).await? != *found {
+            if KeptContents::find(objects, &name).await? != kept {
                 let what = "nothing was purged, because the value has changed since the question";
                 return Err(CommandError::new(Exit::ConditionFailed, what, "run the command again"));
             }
@@ -102,19 +101,9 @@ impl Action for ValuePurge {
     }
 }
 
-impl ValuePurge {
-    /// The versions of the value, and the deleted values with its name.
-    async fn find(&self, objects: &Objects<'_>) -> Result<(Vec<ValueVersion>, Vec<ObjectId>)> {
-        let mut deleted = objects.deleted().await?;
-        deleted.retain(|kept| value_name(&kept.record) == Some(self.name.as_str()));
-        let versions = objects.value_versions(&self.name, None, Consistency::Linearizable).await?;
-        Ok((versions, deleted.iter().map(|kept| kept.object).collect()))
-    }
-}
-
 fields! {
     struct Row(row: &ValueVersion) {
-        version: u32 = row.version,
+        version: u32 = row.details.version,
         revision: u64 = row.revision.0,
         bytes: u32 = row.bytes,
         present: bool = row.replaced.is_none(),

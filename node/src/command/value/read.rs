@@ -54,7 +54,8 @@ impl Action for ValueGet {
         let (name, file) = (self.name.clone(), streams::out_file(self.out.as_deref()));
         // The read may use up an approval.
         streams::check_writable(self.out.as_deref(), Secrecy::Secret)?;
-        let (data, Revision(revision), details) = self.fetch(&client.objects()?).await?;
+        let keyraft_protocol::Value { data, revision: Revision(revision), details, .. } =
+            self.fetch(&client.objects()?).await?;
         let (mut content, mut encoding, bytes) = (&data.0[..], Encoding::Raw, data.0.len());
         match file {
             Some(_) => {}
@@ -82,15 +83,12 @@ impl Action for ValueGet {
 }
 
 impl ValueGet {
-    async fn fetch(&self, objects: &Objects<'_>) -> Result<(SecretBytes, Revision, Option<ValueDetails>)> {
+    async fn fetch(&self, objects: &Objects<'_>) -> Result<keyraft_protocol::Value> {
         let (name, consistency) = (&self.name, self.read.consistency());
         let Some(version) = self.version else {
-            let value = objects.get_value(name, consistency).await?.ok_or_else(|| not_found(name))?;
-            return Ok((value.data, value.revision, value.details));
+            return objects.get_value(name, consistency).await?.ok_or_else(|| not_found(name));
         };
-        let found = objects.value_versions(name, Some(version), consistency).await?.pop();
-        let details = ValueDetails { version, expiry: Expiry::Never, left_ms: None };
-        found.and_then(|found| Some((found.data?, found.revision, Some(details)))).ok_or_else(|| {
+        objects.get_value_version(name, version, consistency).await?.ok_or_else(|| {
             let what = format!("there is no version {version} of the value '{}'", printable(name));
             CommandError::new(
                 Exit::NotFound,
