@@ -19,6 +19,7 @@ pub struct KeptContents {
 }
 
 impl KeptContents {
+    /// Asks the group.
     pub async fn find(objects: &Objects<'_>, name: &str) -> Result<Self, ValueError> {
         let versions = objects.value_versions(name, Consistency::Linearizable).await?;
         let deleted =

@@ -228,7 +228,7 @@ async fn purge_erases_contents_that_its_caller_does_not_see() {
     values.put_expiring("expiring", "leaked", LONG).await.expect("puts");
     values.put_expiring("expiring", "new", LONG).await.expect("puts");
     values.purge("expiring").await.expect("purges");
-    let watched = async { values.watch("expiring", before.into()).await?.recv().await };
+    let watched = async { values.watch("expiring", before).await?.recv().await };
     assert!(matches!(watched.await, Err(Error::RevisionTooOld(_))));
     let present = values.get_version("expiring", 2).await.expect("reads").expect("is present");
     assert_eq!((present.data(), present.lifetime()), (&b"new"[..], Some(LONG)));

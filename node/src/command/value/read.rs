@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use keyraft::operations::Query;
 use keyraft_core::domain::{Expiry, Revision};
 use keyraft_core::names::quoted;
-use keyraft_protocol::{Consistency, ListedValue, NameRange, SecretBytes, ValueDetails};
+use keyraft_protocol::{Consistency, ListedValue, NameRange, ValueDetails};
 
 use super::{not_found, plain_text};
 use crate::command::prelude::*;
