@@ -154,6 +154,21 @@ impl Quorum {
         tokio::time::timeout(self.quorum_patience(patience), attempts).await.unwrap_or_else(no_quorum)
     }
 
+    /// Waits until this member has applied an entry that a caller has seen. If that takes a moment, it asks the primary,
+    /// which is in no hurry with a follower that has no callers.
+    pub async fn wait_seen_index(&self, seen: LogIndex) -> ApiResult<()> {
+        let ask = async {
+            tokio::time::sleep(limits::COMMIT_NOTICE_DELAY * 2).await;
+            let _ = self.share_confirmed_index(limits::SEEN_WAIT).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            applied = self.cx.wait_applied(seen, limits::SEEN_WAIT) => applied,
+            never = ask => never,
+        }
+    }
+
     /// Like [`Self::wait_confirmed_index`], and until the index of objects has them too.
     pub async fn wait_read_index(&self) -> ApiResult<LogIndex> {
         let index = self.wait_confirmed_index().await?;

@@ -5,7 +5,6 @@ use super::call::{SlotResult, to_slot_result};
 use crate::context::internal;
 use futures::FutureExt;
 use keyraft_core::domain::{IsolatedService, LogIndex, is_slow_signature};
-use keyraft_core::limits;
 use keyraft_policy::{Action, Caller, Permit, Refusal};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, FailureKind, KeyManagement, KeyRef, RetryAdvice, SlotAnswer, SlotCall,
@@ -162,7 +161,7 @@ impl Objects {
         if call.tries == 1 && call.is_use_by_application() && self.serving.awaiting_quorum() {
             self.serving.check_may_use_keys()?;
         }
-        match self.cx.wait_applied(call.seen, limits::SEEN_WAIT).await {
+        match Box::pin(self.quorum.wait_seen_index(call.seen)).await {
             Ok(()) => Ok(false),
             Err(_) if serves_isolated() => Ok(true),
             // Another member may have applied more.

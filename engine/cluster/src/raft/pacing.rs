@@ -5,7 +5,7 @@
 //!
 //! No follower has to apply a change of values unless it has callers that read or watch. Such a follower is told at once.
 //! The others are told later, and one that the quorum has done without gets its further entries in batches. That ends as
-//! soon as the quorum needs it again.
+//! soon as the quorum needs it again, or it has a caller.
 
 use futures::stream::{Stream, StreamExt};
 use keyraft_core::domain::MemberId;
@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How much later a follower without callers may learn of a change of values.
@@ -29,16 +30,19 @@ const CALLERS_MEMORY: Duration = Duration::from_secs(3);
 pub(super) struct Pacing {
     /// When each follower has last asked on behalf of a caller.
     asked: Mutex<BTreeMap<MemberId, Instant>>,
+    first_caller: Notify,
     /// Only one follower pauses at a time, so that the others remain a quorum.
     pause: tokio::sync::Mutex<()>,
 }
 
 /// What follows a request with entries.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
     AtOnce,
-    /// A notice of a commit waits this long for further entries.
-    NoticeWaits(Duration),
+    /// A notice of a commit waits briefly for further entries.
+    NoticeWaits,
+    /// It waits longer, unless the follower gets a caller.
+    Unattended,
     /// Entries wait too.
     Batch,
 }
@@ -58,22 +62,37 @@ fn next_after(request: &AppendEntriesRequest<TypeConfig>, is_busy: bool, has_cal
     let catches_up = entries.len() as u64 >= APPEND_ENTRIES_MAX / 2;
     match () {
         () if !entries.iter().all(is_routine) || is_watched && has_callers && !is_busy => Next::AtOnce,
-        () if !is_watched || has_callers || has_keys => Next::NoticeWaits(COMMIT_NOTICE_DELAY),
+        () if !is_watched || has_callers || has_keys => Next::NoticeWaits,
         () if was_dispensable && !catches_up => Next::Batch,
-        () => Next::NoticeWaits(UNATTENDED_DELAY),
+        () => Next::Unattended,
     }
 }
 
 impl Pacing {
     pub fn note_caller_at(&self, member: MemberId) {
         let mut asked = self.asked.lock();
-        if asked.insert(member, Instant::now()).is_none() {
+        if asked.insert(member, Instant::now()).is_none_or(|at| at.elapsed() >= CALLERS_MEMORY) {
             asked.retain(|_, at| at.elapsed() < CALLERS_MEMORY);
+            self.first_caller.notify_waiters();
         }
     }
 
     fn has_callers(&self, member: MemberId) -> bool {
         self.asked.lock().get(&member).is_some_and(|at| at.elapsed() < CALLERS_MEMORY)
+    }
+
+    /// Waits for [`UNATTENDED_DELAY`], or until the follower has a caller.
+    async fn wait_unattended(&self, member: MemberId) {
+        let attended = async {
+            loop {
+                let first_caller = self.first_caller.notified();
+                if self.has_callers(member) {
+                    return;
+                }
+                first_caller.await;
+            }
+        };
+        let _ = timeout(UNATTENDED_DELAY, attended).await;
     }
 
     /// The requests to a follower, which openraft makes when they are asked for.
@@ -84,21 +103,23 @@ impl Pacing {
         futures::stream::unfold(
             (self, requests.fuse(), Next::AtOnce),
             move |(pacing, mut requests, mut next)| async move {
-                if let Next::Batch = next {
-                    next = Next::NoticeWaits(UNATTENDED_DELAY);
+                if next == Next::Batch {
+                    next = Next::Unattended;
                     if let Ok(_only_one) = pacing.pause.try_lock() {
-                        sleep(UNATTENDED_DELAY).await;
+                        pacing.wait_unattended(to).await;
                         next = Next::AtOnce;
                     }
                 }
                 let idle_since = Instant::now();
                 let mut request = requests.next().await?;
                 let is_busy = idle_since.elapsed() <= COMMIT_NOTICE_DELAY;
-                if let Next::NoticeWaits(wait) = next
-                    && request.entries.is_empty()
-                    && let Ok(Some(later)) = timeout(wait, requests.next()).await
-                {
-                    request = later;
+                if request.entries.is_empty() && next != Next::AtOnce {
+                    tokio::select! {
+                        biased;
+                        later = requests.next() => request = later.unwrap_or(request),
+                        () = sleep(COMMIT_NOTICE_DELAY), if next == Next::NoticeWaits => {}
+                        () = pacing.wait_unattended(to), if next == Next::Unattended => {}
+                    }
                 }
                 if !request.entries.is_empty() {
                     next = next_after(&request, is_busy, pacing.has_callers(to));
@@ -175,6 +196,19 @@ mod tests {
         assert_eq!(sent(pacing.clone(), false, requests()).await, [(0, 0), (2, 0), (4, 0), (5, 0), (6, 10)]);
         pacing.note_caller_at(FOLLOWER);
         assert_eq!(sent(pacing, false, requests()).await, [(0, 0), (1, 0), (2, 0), (4, 0), (5, 0), (6, 0)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn first_caller_of_a_follower_ends_its_wait() {
+        for (is_late, second) in [(false, None), (true, change())] {
+            let pacing = Arc::<Pacing>::default();
+            let ask = async {
+                sleep(Duration::from_millis(13)).await;
+                pacing.note_caller_at(FOLLOWER);
+            };
+            let (sent, ()) = tokio::join!(sent(pacing.clone(), is_late, [(9, change()), (1, second)]), ask);
+            assert_eq!(sent, [(0, 0), (1, 3)]);
+        }
     }
 
     #[tokio::test(start_paused = true)]
