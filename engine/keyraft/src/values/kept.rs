@@ -8,6 +8,7 @@ use keyraft_policy::names::value_name;
 use crate::calls::Objects;
 
 /// The contents with one name, as far as the caller sees them.
+#[doc(hidden)]
 #[derive(Debug, PartialEq, Eq)]
 pub struct KeptContents {
     /// The object and the revision of the value.
@@ -18,6 +19,7 @@ pub struct KeptContents {
     pub deleted: Vec<ObjectId>,
 }
 
+#[doc(hidden)]
 impl KeptContents {
     /// Asks the group.
     pub async fn find(objects: &Objects<'_>, name: &str) -> Result<Self, ValueError> {
