@@ -55,14 +55,14 @@ impl MemberOptions {
     /// # use keyraft::{MemberOptions, Peers};
     /// # let [a, b] = [doc_group::address(), doc_group::address()];
     /// # let peers = Peers::new([&a, &b], "a long random secret that all peers share");
-    /// # let [options, lost] = [("a", a), ("b", b)].map(|(dir, own)| MemberOptions::new(dir, own).name(dir).peers(peers.clone()));
+    /// # let [options, lost] = [("one", a), ("two", b)].map(|(dir, own)| MemberOptions::new(dir, own).name(dir).peers(peers.clone()));
     /// # let (member, lost) = tokio::try_join!(options.open(), lost.open())?;
     /// # member.ready().await?;
     /// # member.group().values().put("db/password", "first").await?;
     /// # lost.stop().await;
     /// member.stop().await;
     /// let survivor = options.examine_survivor().await?;
-    /// assert_eq!(survivor.removed, ["b"]);
+    /// assert_eq!(survivor.removed, ["two"]);
     /// println!("{}", survivor.warnings.join("\n"));
     ///
     /// let member = options.force_quorum(&survivor).await?;
