@@ -19,10 +19,16 @@ use super::feed::View;
 use super::history::{Event, follows};
 use super::index::page;
 
+/// How often a follower with a waiting call asks the primary, which otherwise takes it for one without callers, and tells
+/// it of changes later.
+const REMINDER_INTERVAL: Duration = Duration::from_millis(1500);
+
 /// A call that waits for changes of data objects.
 pub(super) struct Wait {
     added: watch::Receiver<()>,
     end: Instant,
+    /// When it last asked the primary.
+    asked: Instant,
 }
 
 /// A page of the changes after a position, and the entry of the change that follows it. None if some may be missing.
@@ -78,9 +84,9 @@ impl Values {
 
     /// From here on, a revision that this member has not reached is none of the group's.
     pub(super) async fn begin_wait(&self, wait: Duration) -> ApiResult<Wait> {
-        let end = self.cx.clock.now() + wait;
+        let asked = self.cx.clock.now();
         self.quorum.share_confirmed_index(limits::FIND_WAIT).await?;
-        Ok(Wait { added: self.cx.state.data_journal().subscribe(), end })
+        Ok(Wait { added: self.cx.state.data_journal().subscribe(), end: asked + wait, asked })
     }
 
     /// Waits until a data object may have changed. False if the time was over before.
@@ -88,6 +94,16 @@ impl Values {
         let left = wait.end.saturating_duration_since(self.cx.clock.now());
         if left.is_zero() {
             return Ok(false);
+        }
+        if self.cx.clock.now() >= wait.asked + REMINDER_INTERVAL {
+            wait.asked = self.cx.clock.now();
+            // Only the request matters, so a change does not wait for its answer.
+            tokio::select! {
+                biased;
+                _ = self.quorum.share_confirmed_index(limits::MEMBER_HEARTBEAT) => {}
+                _ = wait.added.changed() => {}
+            }
+            return Ok(true);
         }
         let is_quiet =
             tokio::time::timeout(left.min(limits::MEMBER_DEAD), wait.added.changed()).await.is_err();
