@@ -49,7 +49,7 @@ def use_keys(session: Any, share: int) -> None:
     secret = session.generate_key(
         KeyType.GENERIC_SECRET, 256, store=True, mechanism=Mechanism.GENERIC_SECRET_KEY_GEN, capabilities=SIGNS
     )
-    gcm = {"mechanism": Mechanism.AES_GCM, "mechanism_param": GCMParams(bytes(12))}
+    gcm = {"mechanism": Mechanism.AES_GCM, "mechanism_param": GCMParams(os.urandom(12))}
     cbc = {"mechanism": Mechanism.AES_CBC, "mechanism_param": bytes(16)}
     hmac, ecdsa = {"mechanism": Mechanism.SHA256_HMAC}, {"mechanism": Mechanism.ECDSA}
     short, long = bytes(32), bytes(1 << 20)
