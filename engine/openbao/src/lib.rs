@@ -1,0 +1,1 @@
+//! OpenBao's transit and KV interface.
