@@ -3,15 +3,11 @@
 use crate::Fallible;
 use crate::members::write_private;
 use keyraft_core::text::to_pem;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+pub use keyraft_launcher::http::LOOPBACK;
+use keyraft_launcher::http::client_config;
+use rustls::ClientConfig;
 use serde::{Deserialize, Serialize};
-use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
-
-/// The only name in the certificate.
-pub const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// The PEM files of a certificate and its key.
 #[derive(Clone, Serialize, Deserialize)]
@@ -32,12 +28,6 @@ impl CertificateFiles {
 
     /// A client that trusts only this certificate, and presents it if the server asks for one.
     pub fn client_config(&self) -> Fallible<ClientConfig> {
-        let (certificate, mut roots) =
-            (CertificateDer::from_pem_file(&self.certificate)?, RootCertStore::empty());
-        roots.add(certificate.clone())?;
-        Ok(ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(vec![certificate], PrivateKeyDer::from_pem_file(&self.key)?)?)
+        client_config(&self.certificate, Some((&self.certificate, &self.key)))
     }
 }

@@ -8,6 +8,7 @@ pub mod commands; // an operator's commands that change a group
 pub mod disk; // a full disk
 pub mod group; // a group of processes
 pub mod haproxy; // a load balancer
+pub mod http; // groups with HTTP ports, and their clients
 pub mod keys; // creates, uses and deletes keys over a member's socket
 pub mod locked; // locked groups and their ceremonies
 pub mod logs; // waits for lines in the logs of members

@@ -1,6 +1,5 @@
 //! Three OpenBao servers with Raft storage, TLS and the transit engine.
 
-use super::http::{Connection, format_request};
 use super::target::{Routing, Target};
 use super::transit::{CALL_LIMIT, KEYS};
 use crate::application::Side;
@@ -8,6 +7,7 @@ use crate::certificate::{CertificateFiles, LOOPBACK};
 use crate::members::{Process, TempDirectory, write_private};
 use crate::{Fallible, Options};
 use keyraft_core::clock::Clock;
+use keyraft_launcher::http::{Connection, format_request};
 use keyraft_launcher::{create_private_dir, free_port};
 use serde_json::Value;
 use std::fs::File;

@@ -3,7 +3,6 @@
 
 mod cluster; // OpenBao's servers
 mod footprint; // memory, and processor time without load
-mod http; // a cheap client
 mod kills; // pauses after kill -9
 mod rates; // calls per second
 pub mod target; // how an application reaches a cluster

@@ -1,11 +1,11 @@
 //! A caller of OpenBao's transit engine.
 
-use super::http::{Connection, format_request};
 use super::target::{Routing, Target};
 use crate::Fallible;
 use crate::application::{Algorithm, Call, Operation};
 use keyraft_core::clock::Clock;
 use keyraft_core::limits::{HEDGE_DELAY_MIN, MEMBER_DEAD};
+use keyraft_launcher::http::{Connection, format_request};
 use keyraft_node::encoding::Encoding;
 use rustls::ClientConfig;
 use serde_json::json;

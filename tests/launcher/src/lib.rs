@@ -2,6 +2,7 @@
 //! It has no test hooks, because benchmarks measure the shipped code.
 
 mod files; // a member's directory and configuration
+pub mod http; // a cheap client of OpenBao's API
 mod ports; // ports for servers
 mod process; // a member's commands and its two processes
 

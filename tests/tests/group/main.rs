@@ -4,6 +4,7 @@ mod access;
 mod backups;
 mod commands;
 mod faults;
+mod http;
 mod keys;
 mod kmip;
 mod locks;

@@ -1,19 +1,46 @@
-//! Blocking HTTP/1.1 over TLS. The callers share the processors with the servers, so a general client would take time
-//! from OpenBao. This one writes prepared bytes, and reads into buffers that it keeps.
+//! Blocking HTTP/1.1 over TLS, for members and for OpenBao. The callers of a benchmark share the processors with the
+//! servers, so a general client would take time from them. This one writes prepared bytes, and reads into buffers that
+//! it keeps.
 
-use crate::Fallible;
-use crate::certificate::LOOPBACK;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use std::io::{BufRead, Read, Write};
-use std::net::TcpStream;
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// The address of all servers, which their certificates name.
+pub const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+/// A client that trusts the certificates in a PEM file. `own` are the PEM files of its certificate and its key.
+pub fn client_config(authority: &Path, own: Option<(&Path, &Path)>) -> Fallible<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    for certificate in CertificateDer::pem_file_iter(authority)? {
+        roots.add(certificate?)?;
+    }
+    let builder = ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots);
+    let Some((certificate, key)) = own else { return Ok(builder.with_no_client_auth()) };
+    let chain = vec![CertificateDer::from_pem_file(certificate)?];
+    Ok(builder.with_client_auth_cert(chain, PrivateKeyDer::from_pem_file(key)?)?)
+}
+
 /// The text of a request to OpenBao's API.
 pub fn format_request(method: &str, path: &str, token: &str, body: &str) -> String {
+    format_request_with(method, path, &[("X-Vault-Token", token)], body)
+}
+
+/// The same with any headers.
+pub fn format_request_with(method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> String {
+    let headers = String::from_iter(headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")));
     let length = body.len();
     format!(
-        "{method} /v1/{path} HTTP/1.1\r\nHost: {LOOPBACK}\r\nX-Vault-Token: {token}\r\nContent-Length: {length}\r\n\r\n{body}"
+        "{method} /v1/{path} HTTP/1.1\r\nHost: {LOOPBACK}\r\n{headers}Content-Length: {length}\r\n\r\n{body}"
     )
 }
 
@@ -36,14 +63,30 @@ impl Connection {
 
     /// Returns the status and the body of the response. After an error, the connection cannot be used again.
     pub fn send(&mut self, request: &str) -> Fallible<(u16, &str)> {
-        self.stream.write_all(request.as_bytes())?;
+        self.write(request)?;
+        self.read()
+    }
+
+    /// Sends a request or a part of one, and does not wait.
+    pub fn write(&mut self, request: &str) -> Fallible<()> {
+        Ok(self.stream.write_all(request.as_bytes())?)
+    }
+
+    /// Waits for the next response.
+    pub fn read(&mut self) -> Fallible<(u16, &str)> {
         self.response.read(&mut self.stream)
+    }
+
+    /// The header lines of the last response.
+    pub fn headers(&self) -> &str {
+        &self.response.headers
     }
 }
 
 #[derive(Default)]
 struct Response {
     line: String,
+    headers: String,
     body: Vec<u8>,
 }
 
@@ -51,13 +94,13 @@ impl Response {
     fn read(&mut self, input: &mut impl BufRead) -> Fallible<(u16, &str)> {
         let status = self.read_line(input)?.split(' ').nth(1).ok_or("a response has no status")?.parse()?;
         let (mut length, mut is_chunked) = (0, false);
-        // Go's server always writes the names in this case.
-        while let Some(header) = self.read_line(input)?.split_once(": ") {
-            match header {
-                ("Content-Length", value) => length = value.parse()?,
-                ("Transfer-Encoding", "chunked") => is_chunked = true,
-                _ => {}
+        self.headers.clear();
+        while let Some((name, value)) = self.read_line(input)?.split_once(": ") {
+            if name.eq_ignore_ascii_case("content-length") {
+                length = value.parse()?;
             }
+            is_chunked |= name.eq_ignore_ascii_case("transfer-encoding") && value == "chunked";
+            self.headers.push_str(&self.line);
         }
         self.body.clear();
         self.append_to_body(input, length)?;

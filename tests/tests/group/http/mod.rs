@@ -1,0 +1,1 @@
+//! The HTTP port. `keyraft_tests::http` has its groups and clients.
