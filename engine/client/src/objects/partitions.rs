@@ -63,8 +63,11 @@ impl<R: SendRequest> ObjectClient<R> {
         Ok(self.request_partitions().await?.0)
     }
 
-    /// Also returns whether the list may be stale.
-    async fn request_partitions(&self) -> Result<(Vec<GrantedPartition>, bool), ApiError> {
+    /// The same, and whether the list may be stale.
+    ///
+    /// # Errors
+    /// The group does not answer in time.
+    pub async fn request_partitions(&self) -> Result<(Vec<GrantedPartition>, bool), ApiError> {
         let reply = self.session.send(self, None, SlotRequest::Partitions, CallClass::Search).await?.body;
         let SlotAnswer::Partitions(partitions) = reply.answer else {
             return Err(ApiError::unexpected_answer());

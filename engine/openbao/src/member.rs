@@ -1,0 +1,72 @@
+//! What the translation needs of the member that has accepted a connection.
+
+use futures::future::BoxFuture;
+use keyraft_client::objects::SendRequest;
+use keyraft_core::domain::{ApplicationName, Name};
+use keyraft_protocol::{Answer, ApiResult, ClientRequest};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A member, as one connection reaches it.
+pub trait Member: Send + Sync {
+    /// The client that has sent this token, or none.
+    ///
+    /// # Errors
+    /// `Forbidden` if that proves no client.
+    fn authenticate<'a>(&'a self, token: Option<&'a str>) -> BoxFuture<'a, ApiResult<Client>>;
+
+    /// A number that changes whenever this member applies a change of keys, rings, clients, grants or partitions. It
+    /// should not change with values or logins. None if such a change may have been answered that the member has not
+    /// applied: while one is pending, and while the member is out of sync. It is read for each request.
+    fn change_marker(&self) -> Option<u64>;
+
+    /// Whether it serves, from its own state.
+    fn health(&self) -> Health;
+
+    /// The public keys of a ring. None unless the ring exists and is published. Anybody may ask, so it must be cheap.
+    fn jwks<'a>(&'a self, partition: &'a Name, ring: &'a str) -> BoxFuture<'a, ApiResult<Option<Jwks>>>;
+}
+
+/// A client that has proven its name.
+#[derive(Clone)]
+pub struct Client {
+    pub name: ApplicationName,
+    pub sender: Sender,
+}
+
+/// What anybody may know about a member.
+#[derive(Clone, Copy, Debug)]
+pub struct Health {
+    /// True if it executes the uses of keys, or passes them on.
+    pub serves: bool,
+}
+
+/// The public keys of a published ring.
+#[derive(Clone, Debug)]
+pub struct Jwks {
+    /// A JWK Set (RFC 7517).
+    pub json: String,
+    /// For how long a verifier may keep it.
+    pub max_age: Duration,
+}
+
+/// Reaches the virtual slot under a client's name.
+#[derive(Clone)]
+pub struct Sender(Arc<SendFunction>);
+
+type SendFunction = dyn Fn(ClientRequest) -> BoxFuture<'static, ApiResult<Answer>> + Send + Sync;
+
+impl Sender {
+    /// `send` executes a request, and repeats it if that can help.
+    pub fn new(
+        send: impl Fn(ClientRequest) -> BoxFuture<'static, ApiResult<Answer>> + Send + Sync + 'static,
+    ) -> Self {
+        Self(Arc::new(send))
+    }
+}
+
+impl SendRequest for Sender {
+    fn send(&self, request: ClientRequest) -> impl Future<Output = ApiResult<Answer>> + Send {
+        (self.0)(request)
+    }
+}

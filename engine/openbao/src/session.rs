@@ -1,0 +1,119 @@
+//! What is kept of a client between its requests and across its connections. Everything is kept under the client's
+//! name, so no client sees what another one has listed.
+
+use crate::failure::{Failure, Result};
+use crate::member::{Client, Sender};
+use hyper::StatusCode;
+use keyraft_client::objects::ObjectClient;
+use keyraft_core::domain::{ApplicationName, LoginMethod, Name, PartitionId};
+use keyraft_protocol::{ApiError, FailureKind, SecretBytes};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The sessions that a member keeps, and its lists of a client's partitions.
+const SESSIONS_MAX: usize = 4096;
+
+/// The sessions of all connections. They must not outlast a run of the member, because a restore reuses the indexes
+/// of the log and the ids of objects.
+#[derive(Default)]
+pub struct Sessions {
+    logins: Mutex<BTreeMap<(ApplicationName, PartitionId), ObjectClient<()>>>,
+    listed: Mutex<Listed>,
+}
+
+/// What holds as long as the member's change marker is the same.
+#[derive(Default)]
+struct Listed {
+    marker: u64,
+    /// The oldest grant first.
+    partitions: BTreeMap<ApplicationName, Partitions>,
+}
+
+type Partitions = Arc<[(Name, PartitionId)]>;
+
+/// A client in one of its partitions, for one request.
+pub(crate) struct Session {
+    pub objects: ObjectClient<Sender>,
+}
+
+impl Sessions {
+    /// `marker` was read before the first call of the request.
+    pub(crate) async fn open(
+        &self,
+        client: Client,
+        namespace: Option<&str>,
+        marker: Option<u64>,
+    ) -> Result<Session> {
+        let kept = self.with_listed(marker, |listed| listed.partitions.get(&client.name).cloned()).flatten();
+        let partition = match kept.and_then(|granted| select(&granted, namespace)) {
+            Some(partition) => partition,
+            None => Box::pin(self.find_partition(&client, namespace, marker)).await?,
+        };
+        let (mut logins, key) = (self.logins.lock(), (client.name, partition));
+        let kept = logins.get(&key).map(|login| login.through(client.sender.clone()));
+        if let Some(objects) = kept.filter(|objects| objects.login_refusal().is_none()) {
+            return Ok(Session { objects });
+        }
+        let nonce =
+            getrandom::u64().map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
+        let no_pin = SecretBytes(Vec::new().into());
+        let objects = ObjectClient::new(client.sender, nonce).in_partition(partition).with_pin(no_pin);
+        insert_bounded(&mut logins, key, objects.through(()));
+        Ok(Session { objects })
+    }
+
+    async fn find_partition(
+        &self,
+        client: &Client,
+        namespace: Option<&str>,
+        marker: Option<u64>,
+    ) -> Result<PartitionId> {
+        let name = &client.name;
+        let no_pin = SecretBytes(Vec::new().into());
+        let asking = ObjectClient::new(&client.sender, 0).with_pin(no_pin);
+        let (rows, may_be_stale) = asking.request_partitions().await?;
+        // A login without a PIN would count as one with a wrong PIN, and lock the client out.
+        if rows.iter().filter_map(|row| row.token.as_ref()).any(|info| info.login != LoginMethod::Certificate)
+        {
+            return Err(Failure::denied(format_args!(
+                "the client '{name}' logs in with a PIN, which HTTP requests lack: run 'keyraft client set {name} \
+                 --login certificate'"
+            )));
+        }
+        let granted: Partitions = rows.into_iter().map(|row| (row.name, row.id)).collect();
+        self.with_listed(marker, |listed| {
+            insert_bounded(&mut listed.partitions, name.clone(), granted.clone())
+        });
+        select(&granted, namespace).ok_or_else(|| {
+            let which = namespace.map(|namespace| format!(" '{namespace}'")).unwrap_or_default();
+            let text = format!(
+                "the client '{name}' has no partition{which}: an operator gives it one with 'keyraft client grant'"
+            );
+            let error = ApiError::new(FailureKind::Forbidden, text);
+            Failure::from(if may_be_stale { error.unconfirmed() } else { error })
+        })
+    }
+
+    /// Whatever `work` adds was listed after `marker` was read, so it is at least as recent.
+    fn with_listed<T>(&self, marker: Option<u64>, work: impl FnOnce(&mut Listed) -> T) -> Option<T> {
+        let (marker, mut listed) = (marker?, self.listed.lock());
+        if listed.marker != marker {
+            *listed = Listed { marker, ..Listed::default() };
+        }
+        Some(work(&mut listed))
+    }
+}
+
+fn select(granted: &[(Name, PartitionId)], namespace: Option<&str>) -> Option<PartitionId> {
+    let namespace = namespace.map(str::parse::<Name>).transpose().ok()?;
+    granted.iter().find(|(name, _)| namespace.as_ref().is_none_or(|wanted| wanted == name)).map(|(_, id)| *id)
+}
+
+/// An evicted entry only costs its client some calls.
+fn insert_bounded<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: V) {
+    if map.len() >= SESSIONS_MAX {
+        map.pop_last();
+    }
+    map.insert(key, value);
+}
