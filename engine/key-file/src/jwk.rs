@@ -97,16 +97,11 @@ impl Jwk<'_> {
             other => other,
         };
         let algorithm = keys::named_curve(name)?;
-        let point = match (self.text("kty")?, algorithm) {
-            ("EC", KeyAlgorithm::Ec(curve)) => {
-                const UNCOMPRESSED: &[u8] = &[4];
-                let coordinate = |name| keys::padded(&self.bytes(name)?, curve.coordinate_bytes());
-                [UNCOMPRESSED, &coordinate("x")?, &coordinate("y")?].concat()
-            }
+        let public = match (self.text("kty")?, algorithm) {
+            ("EC", KeyAlgorithm::Ec(curve)) => keys::point(curve, &self.bytes("x")?, &self.bytes("y")?)?,
             ("EC", _) | (_, KeyAlgorithm::Ec(_)) => return Err(Problem::JwkMember("crv")),
-            _ => self.bytes("x")?.to_vec(),
+            _ => keys::public(algorithm, &self.bytes("x")?)?,
         };
-        let public = keys::public(algorithm, &point)?;
         if !self.has("d") {
             return Ok(Content::PublicKey(public));
         }

@@ -9,7 +9,7 @@ use super::problem::{Problem, Result, shown};
 use const_oid::{ObjectIdentifier, db::rfc5912};
 use der::asn1::{AnyRef, BitStringRef, OctetStringRef, UintRef};
 use der::{Decode, Encode, Sequence, Tag, TagNumber, Tagged};
-use keyraft_core::domain::KeyAlgorithm;
+use keyraft_core::domain::{Curve, KeyAlgorithm};
 use keyraft_core::key_encoding::{PrivateKey, PublicKey, trim};
 use keyraft_protocol::SecretBytes;
 use keyraft_token::key_math;
@@ -149,6 +149,26 @@ pub(super) fn public(algorithm: KeyAlgorithm, key: &[u8]) -> Result<PublicKey> {
         _ if algorithm.is_post_quantum() => PublicKey::from_value(algorithm, key).ok_or(WRONG_LENGTH),
         _ => PublicKey::from_point(algorithm, key).ok_or(WRONG_LENGTH),
     }
+}
+
+/// The same from the coordinates of a point.
+pub(super) fn point(curve: Curve, x: &[u8], y: &[u8]) -> Result<PublicKey> {
+    const UNCOMPRESSED: &[u8] = &[4];
+    let [x, y] = [x, y].map(|coordinate| padded(coordinate, curve.coordinate_bytes()));
+    public(KeyAlgorithm::Ec(curve), &[UNCOMPRESSED, &x?, &y?].concat())
+}
+
+/// The bytes of a decimal integer.
+pub(super) fn decimal(digits: &str) -> Result<Zeroizing<Vec<u8>>> {
+    /// Enough for the largest RSA key. The conversion takes quadratic time.
+    const DIGITS_MAX: usize = 2500;
+    if digits.len() > DIGITS_MAX || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
+        return Err(Problem::InvalidKey("one of its numbers is not exact, as after a tool for JSON has rounded it"));
+    }
+    let mut number = BigNum::from_dec_str(digits)?;
+    let bytes = number.to_vec().into();
+    number.clear();
+    Ok(bytes)
 }
 
 pub(super) fn rsa_public(modulus: &[u8], exponent: &[u8]) -> Result<PublicKey> {

@@ -27,7 +27,8 @@
 //! `pbe` then derives the key and decrypts, and the plaintext is read like any other object. At the end of every
 //! way, `keys` checks that the parts of a key fit together, and gives it its one form.
 //!
-//! A token of SoftHSM is a directory and not a file, so [`softhsm`] has an interface of its own.
+//! A token of SoftHSM is a directory and not a file, so [`softhsm`] has an interface of its own. So has [`transit`], whose
+//! files hold the versions of one key.
 //!
 //! # What is not guessed
 //!
@@ -58,6 +59,7 @@ mod pfx; // PKCS#12
 mod problem; // why a file is refused
 pub mod softhsm; // the files of a SoftHSM token
 mod ssh; // OpenSSH
+pub mod transit; // the backups and exports of OpenBao and Vault
 
 pub use contents::{Content, Item, KeyFile, OBJECTS_MAX};
 pub use dnssec::dnskeys;
@@ -196,6 +198,9 @@ fn read_text(text: &str, passwords: &mut Passwords<'_>, file: &mut KeyFile) -> R
     ];
     if let Some((_, what, advice)) = foreign.iter().find(|(mark, ..)| text.contains(mark)) {
         return Err(Problem::Format(what, advice));
+    }
+    if transit::is_in(text) {
+        return Err(Problem::Format("a transit key", "import it as a key ring: 'keyraft key import FILE'"));
     }
     let text = ssh::with_pem_boundaries(text);
     let mut rest = text.as_str();

@@ -1,5 +1,6 @@
 //! Why a file is refused. No message quotes a part of the file that could be secret.
 
+use keyraft_core::domain::KeyAlgorithm;
 use keyraft_core::text::{EncodingError, PemError};
 use keyraft_custody::FileError;
 use keyraft_custody::certificate::NotACertificate;
@@ -26,6 +27,12 @@ pub(super) enum Problem {
     Format(&'static str, &'static str),
     #[error("the file has {0}, which is not supported")]
     KeyType(String),
+    #[error("the file has {0}, which keyraft's transit interface does not support")]
+    TransitKey(String),
+    #[error("an export does not say which kind of keys it has, nor whether they are derived")]
+    UnnamedExport(KeyAlgorithm),
+    #[error("version {0}: {1}")]
+    InVersion(u32, Box<Problem>),
     #[error("the file is protected with {0}, which is not supported")]
     Encryption(String),
     #[error("the file asks for too many iterations or too much memory to check its password")]
@@ -69,8 +76,24 @@ pub(super) enum Problem {
 impl Problem {
     /// The caller's error, with what the user can do.
     pub fn explain<E: From<FileError>>(self) -> E {
+        FileError::new(&self, self.help()).into()
+    }
+
+    fn help(&self) -> String {
         let help = match self {
-            Problem::Format(_, advice) => advice,
+            Problem::Format(_, advice) => *advice,
+            Problem::InVersion(_, problem) => return problem.help(),
+            Problem::UnnamedExport(algorithm) => {
+                return format!(
+                    "import a backup instead, or check that 'bao read transit/keys/NAME' says 'derived false'. Then add \
+                     --type {algorithm} for the export of encryption-key or signing-key, or --type secret:32 for that \
+                     of hmac-key"
+                );
+            }
+            Problem::TransitKey(_) => {
+                "create a new key ring, and let your application decrypt its data with the old key and encrypt it \
+                 with the ring"
+            }
             Problem::TooLarge(_) | Problem::TooMany(_) => "check that it is the right file, or split it",
             Problem::Empty | Problem::Unrecognized | Problem::NothingToImport(_) => {
                 "use a key or certificate in PEM or DER, PKCS#12, PKCS#7, an OpenSSH key, a JWK, or a key file of \
@@ -93,7 +116,7 @@ impl Problem {
             Problem::WrongPassword => "use the password with which the file was written",
             _ => "copy or export the file again, and check it with the tool that wrote it, such as openssl",
         };
-        FileError::new(self, help).into()
+        help.into()
     }
 }
 
