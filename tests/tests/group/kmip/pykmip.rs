@@ -187,7 +187,7 @@ async fn openbao_unseals_itself_after_a_restart_of_everything() {
     let key = group.json(0, &["key", "create", "rsa:2048", "--label", "seal"]).await;
     let (dir, address) = (group.path(""), format!("127.0.0.1:{}", free_port()));
     let config = format!(
-        "storage \"file\" {{ path = \"bao\" }}\nlistener \"tcp\" {{\naddress = \"{address}\"\ntls_disable = true\n}}\n\
+        "storage \"pebbledb\" {{ path = \"bao\" }}\nlistener \"tcp\" {{\naddress = \"{address}\"\ntls_disable = true\n}}\n\
          disable_clustering = true\nseal \"kmip\" {{\nendpoint = \"127.0.0.1:{}\"\nkms_key_id = \"{}\"\n\
          encrypt_alg = \"RSA_OAEP_SHA256\"\nserver_name = \"member.keyraft.internal\"\nca_cert = \"web/authority.pem\"\n\
          client_cert = \"web/certificate.pem\"\nclient_key = \"web/key.pem\"\n}}\n",
