@@ -20,7 +20,7 @@ mod locked; // the cost of a locked group
 mod members; // a group of members
 mod neighbours; // signatures beside a busy client of another partition
 mod on_demand; // the cost of a hot key in a small token
-mod openbao; // the comparison with OpenBao's transit engine
+mod openbao; // the comparisons with OpenBao
 mod overwrites; // the disk that one value takes
 mod partitions; // the cost of many partitions
 mod pauses; // pauses when a member is lost
@@ -92,6 +92,8 @@ struct Options {
 enum Bench {
     /// Uses, creates, pauses and memory, compared with OpenBao's transit engine
     Openbao,
+    /// Signatures, encryptions, reads and writes at the HTTP port, compared with the same requests to OpenBao
+    Http,
     /// Instructions, allocations, system calls and syncs of one call, counted by valgrind
     Counts,
     /// Puts, gets, transactions, locks and watches through the library, compared with etcd
@@ -202,6 +204,9 @@ fn run(options: &Options) -> Result<(), CommandError> {
 async fn benches(options: &Options) -> Result<(), CommandError> {
     if options.is_selected(Bench::Openbao) {
         openbao::run(options).await.map_err(CommandError::unexpected)?;
+    }
+    if options.is_selected(Bench::Http) {
+        openbao::run_http(options).await.map_err(CommandError::unexpected)?;
     }
     if options.is_selected(Bench::Counts) {
         counts::run(options).await.map_err(CommandError::unexpected)?;

@@ -99,6 +99,8 @@ pub struct Group {
     pub wrapper: Vec<String>,
     /// For each member, keys that replace or extend those of its `[token]` section.
     pub token_keys: Vec<toml::Table>,
+    /// For each member, its HTTP port.
+    pub http_ports: Vec<u16>,
 }
 
 impl Group {
@@ -141,6 +143,7 @@ impl Group {
             program: programs::keyraft(),
             wrapper: Vec::new(),
             token_keys: Vec::new(),
+            http_ports: Vec::new(),
         })
     }
 
@@ -192,6 +195,8 @@ impl Group {
         let token = config["token"].as_table_mut().expect("the launcher writes this section");
         token.extend(self.residency.map(|residency| ("residency".into(), residency.into())));
         token.extend(self.token_keys.get(index).cloned().unwrap_or_default());
+        let member = config["member"].as_table_mut().expect("the launcher writes this section");
+        member.extend(self.http_ports.get(index).map(|port| ("http".into(), format!("127.0.0.1:{port}").into())));
         write_private(&path, &config.to_string())?;
         let socket = SocketClient::new(home.join("sock"));
         self.members.push(Member { name, home, socket, process: None });

@@ -36,14 +36,18 @@ pub fn serve(side: &str) -> Fallible<()> {
             let connect = |part: Operation| bare_tls::connect(address, [part.bytes, part.output_bytes()]);
             return run_rounds(|call, _| Ok(Box::new(in_parts(call, connect)?)));
         }
-        Side::OpenBao(target) => {
+        Side::Http(target) => {
             return run_rounds(|call, thread| Ok(Box::new(target.prepare(call, thread, new_key_name)?)));
         }
     };
     let mut created = None;
     run_rounds(|call, _| {
         let session = module.open_rw_session(slot)?;
-        let Call::Use(operation) = call else { return Ok(Box::new(move || create_pair(&session))) };
+        let operation = match call {
+            Call::Use(operation) => operation,
+            Call::Create => return Ok(Box::new(move || create_pair(&session))),
+            Call::Read | Call::Write => return Err("the module has no KV secrets".into()),
+        };
         let keys = *created.insert(created.map_or_else(|| slot::create_keys(&login), Ok)?);
         Ok(Box::new(module_call(session, keys, operation)?))
     })
@@ -109,7 +113,7 @@ fn in_parts<C: FnMut() -> Fallible<()>>(
     call: Call,
     prepare: impl Fn(Operation) -> Fallible<C>,
 ) -> Fallible<impl FnMut() -> Fallible<()>> {
-    let Call::Use(operation) = call else { return Err("this side does not create keys".into()) };
+    let Call::Use(operation) = call else { return Err("this side only uses keys".into()) };
     let bytes = if operation.bytes > OPERATION_DATA_MAX_BYTES { STREAM_PART_BYTES } else { operation.bytes };
     let mut call = prepare(Operation { bytes, ..operation })?;
     Ok(move || (0..operation.bytes / bytes).try_for_each(|_| call()))

@@ -20,7 +20,7 @@ use tokio::process::{Child, Command};
 pub const SIDE: &str = "KEYRAFT_BENCH_SIDE";
 
 /// What the application calls.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub enum Side {
     SoftHsm {
         library: PathBuf,
@@ -31,7 +31,8 @@ pub enum Side {
     BareTls(SocketAddr),
     /// With its configuration.
     Module(PathBuf),
-    OpenBao(Target),
+    /// OpenBao's interface, at its servers or at members.
+    Http(Target),
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -71,6 +72,10 @@ pub enum Call {
     Use(Operation),
     /// Creates an EC P-256 pair.
     Create,
+    /// Reads the newest version of a KV secret.
+    Read,
+    /// Adds a version to a KV secret.
+    Write,
 }
 
 impl Call {
@@ -80,7 +85,12 @@ impl Call {
 
     /// Its name in tables.
     pub fn name(self) -> String {
-        let Self::Use(Operation { algorithm, bytes, .. }) = self else { return "create a P-256 key".into() };
+        let Operation { algorithm, bytes, .. } = match self {
+            Self::Use(operation) => operation,
+            Self::Create => return "create a P-256 key".into(),
+            Self::Read => return "read a secret".into(),
+            Self::Write => return "write a secret".into(),
+        };
         match algorithm {
             Algorithm::Ecdsa => "ECDSA P-256".into(),
             Algorithm::Hmac => "HMAC-SHA256".into(),

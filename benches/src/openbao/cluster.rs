@@ -1,13 +1,12 @@
-//! Three OpenBao servers with Raft storage, TLS and the transit engine.
+//! Three OpenBao servers with Raft storage, TLS, the transit engine and KV version 2.
 
+use super::caller::CALL_LIMIT;
 use super::target::{Routing, Target};
-use super::transit::{CALL_LIMIT, KEYS};
 use crate::application::Side;
 use crate::certificate::{CertificateFiles, LOOPBACK};
 use crate::members::{Process, TempDirectory, write_private};
 use crate::{Fallible, Options};
 use keyraft_core::clock::Clock;
-use keyraft_launcher::http::{Connection, format_request};
 use keyraft_launcher::{create_private_dir, free_port};
 use serde_json::Value;
 use std::fs::File;
@@ -33,7 +32,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the servers, and creates the callers' keys.
+    /// Starts the servers, and creates the callers' keys and secret.
     pub async fn form(options: &Options) -> Fallible<Self> {
         let installed = keyraft_node::process::own_path()?.with_file_name(INSTALLED);
         let dir = TempDirectory::new(&options.dir, "openbao", options.log.is_some())?;
@@ -52,9 +51,10 @@ impl Cluster {
             cluster.request(0, "POST", "sys/init", r#"{"recovery_shares":1,"recovery_threshold":1}"#)?;
         cluster.token = secrets["root_token"].as_str().ok_or("OpenBao has returned no root token")?.into();
         retry(|| cluster.request(0, "POST", "sys/mounts/transit", r#"{"type":"transit"}"#)).await?;
-        for (name, body) in KEYS {
-            cluster.request(0, "POST", &format!("transit/keys/{name}"), body)?;
-        }
+        cluster.request(0, "POST", "sys/mounts/secret", r#"{"type":"kv","options":{"version":"2"}}"#)?;
+        // A new KV engine refuses requests until it has prepared its storage.
+        retry(|| cluster.request(0, "GET", "secret/config", "")).await?;
+        cluster.target(0, Routing::Active).fill()?;
         (1..3).try_for_each(|index| cluster.start(index))?;
         cluster.wait_until_healthy().await?;
         Ok(cluster)
@@ -141,8 +141,12 @@ impl Cluster {
 
     /// The side of an application that calls these servers.
     pub fn side(&self, routing: Routing) -> Fallible<Side> {
-        let (tls, token) = (self.tls.clone(), self.token.clone());
-        Ok(Side::OpenBao(Target { ports: self.ports, active: self.active()?, tls, token, routing }))
+        Ok(Side::Http(self.target(self.active()?, routing)))
+    }
+
+    fn target(&self, active: usize, routing: Routing) -> Target {
+        let (authority, token) = (self.tls.certificate.clone(), self.token.clone());
+        Target { ports: self.ports, active, authority, token, routing }
     }
 
     /// For each running server, the ids of its processes.
@@ -155,13 +159,7 @@ impl Cluster {
     }
 
     fn request(&self, index: usize, method: &str, path: &str, body: &str) -> Fallible<Value> {
-        let mut connection =
-            Connection::open(self.tls.client_config()?.into(), self.ports[index], CALL_LIMIT)?;
-        match connection.send(&format_request(method, path, &self.token, body))? {
-            (200, body) => Ok(serde_json::from_str(body)?),
-            (204, _) => Ok(Value::Null),
-            (status, body) => Err(format!("OpenBao answered {path} with status {status}: {body}").into()),
-        }
+        self.target(index, Routing::Active).request(method, path, body)
     }
 }
 

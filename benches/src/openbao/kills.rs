@@ -2,7 +2,7 @@
 
 use super::target::Routing;
 use super::{CALLERS, Systems};
-use crate::application::{Application, Call, Length, Side};
+use crate::application::{Application, Call, Length};
 use crate::table::{self, print_progress};
 use crate::{Fallible, Options, pauses};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 const KILL_AFTER: Duration = Duration::from_secs(1);
 
 /// Prints the table.
-pub async fn run(options: &Options, Systems { group, config, cluster }: &mut Systems) -> Fallible<()> {
+pub async fn run(options: &Options, Systems { group, side: own, cluster }: &mut Systems) -> Fallible<()> {
     let (rounds, mut rows) = (if options.quick { 1 } else { 7 }, Vec::new());
     // The victim is counted from the leader. Signing goes on until well after OpenBao's election, because a standby
     // stops serving while it becomes active. A create waits for the new leader in any case.
@@ -37,7 +37,7 @@ pub async fn run(options: &Options, Systems { group, config, cluster }: &mut Sys
             print_progress(format!("{name}, round {round} of {rounds}"));
             let [member, server] =
                 [group.primary().await?, cluster.active()?].map(|leader| Some((leader + victim?) % 3));
-            let side = Side::Module(config.clone());
+            let side = own.clone();
             keyraft.push(
                 measure_pause(side, &mut || member.into_iter().for_each(|i| group.kill_process(i))).await?,
             );

@@ -11,21 +11,41 @@ use crate::table::{self, print_progress};
 use crate::{Fallible, Options};
 use std::time::Duration;
 
-const GOALS: [(Call, f64, &str); 4] = [
-    (Call::ECDSA, 3.5, "at least 3.5 times OpenBao"),
-    (Call::HMAC, 6.0, "at least 6 times OpenBao"),
-    (Call::GCM, 6.0, "at least 6 times OpenBao"),
-    (Call::Create, 3.5, "at least 3.5 times OpenBao"),
-];
+/// What is compared.
+pub struct Comparison {
+    title: &'static str,
+    rounds: usize,
+    /// Each with its least ratio, and that in words.
+    goals: [(Call, f64, &'static str); 4],
+}
+
+/// keyraft through its module.
+pub const MODULE: Comparison = Comparison {
+    title: "Beside OpenBao",
+    rounds: 9,
+    goals: [
+        (Call::ECDSA, 3.5, "at least 3.5 times OpenBao"),
+        (Call::HMAC, 6.0, "at least 6 times OpenBao"),
+        (Call::GCM, 6.0, "at least 6 times OpenBao"),
+        (Call::Create, 3.5, "at least 3.5 times OpenBao"),
+    ],
+};
+const TWICE: &str = "over HTTP, at least twice OpenBao";
+/// The same requests to both.
+pub const HTTP: Comparison = Comparison {
+    title: "Over HTTP, beside OpenBao",
+    rounds: 5,
+    goals: [(Call::ECDSA, 2.0, TWICE), (Call::GCM, 2.0, TWICE), (Call::Read, 2.0, TWICE), (Call::Write, 2.0, TWICE)],
+};
 /// After a round, followers and garbage collectors finish their work before the other system is measured.
 const SETTLING_TIME: Duration = Duration::from_millis(100);
 
 /// Prints the table.
-pub async fn run(options: &Options, systems: &Systems) -> Fallible<()> {
-    let (rounds, millis) = if options.quick { (3, 300) } else { (9, 1_000) };
+pub async fn run(options: &Options, systems: &Systems, comparison: &Comparison) -> Fallible<()> {
+    let (rounds, millis) = if options.quick { (3, 300) } else { (comparison.rounds, 1_000) };
     let length = Length::Time(Duration::from_millis(millis));
     let mut rows = Vec::new();
-    for (call, limit, goal) in GOALS {
+    for (call, limit, goal) in comparison.goals {
         for callers in [1, CALLERS] {
             let what = format!("{}, callers: {callers}", call.name());
             print_progress(&what);
@@ -47,9 +67,9 @@ pub async fn run(options: &Options, systems: &Systems) -> Fallible<()> {
             );
         }
     }
-    let version = systems.cluster.version()?;
+    let (title, version) = (comparison.title, systems.cluster.version()?);
     table::print(
-        &format!("Beside OpenBao {version}: medians of {rounds} alternating rounds of {millis} ms"),
+        &format!("{title} {version}: medians of {rounds} alternating rounds of {millis} ms"),
         &[
             "operation",
             "callers",
@@ -72,9 +92,9 @@ async fn compare(
     length: Length,
     rounds: usize,
 ) -> Fallible<[Series; 3]> {
-    let Systems { group, config, cluster } = systems;
+    let Systems { group, side, cluster } = systems;
     let mut all = [
-        Series::start("keyraft", Side::Module(config.clone()), &group.processes())?,
+        Series::start("keyraft", side.clone(), &group.processes())?,
         Series::start("OpenBao, active server", cluster.side(Routing::Active)?, &cluster.processes())?,
         Series::start("OpenBao, spread", cluster.side(Routing::Spread)?, &cluster.processes())?,
     ];

@@ -1,7 +1,7 @@
-//! How an application reaches an OpenBao cluster.
+//! How an application reaches an OpenBao cluster, or the HTTP ports of a group.
 
-use crate::certificate::CertificateFiles;
 use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
 
 /// Which server a caller asks.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,9 +17,10 @@ pub enum Routing {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Target {
     pub ports: [u16; 3],
-    /// The index of the active server.
+    /// The index of the active server, or of the primary.
     pub active: usize,
-    pub tls: CertificateFiles,
+    /// The PEM file with the servers' CA.
+    pub authority: PathBuf,
     pub token: String,
     pub routing: Routing,
 }
