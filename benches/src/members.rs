@@ -196,7 +196,9 @@ impl Group {
         token.extend(self.residency.map(|residency| ("residency".into(), residency.into())));
         token.extend(self.token_keys.get(index).cloned().unwrap_or_default());
         let member = config["member"].as_table_mut().expect("the launcher writes this section");
-        member.extend(self.http_ports.get(index).map(|port| ("http".into(), format!("127.0.0.1:{port}").into())));
+        member.extend(
+            self.http_ports.get(index).map(|port| ("http".into(), format!("127.0.0.1:{port}").into())),
+        );
         write_private(&path, &config.to_string())?;
         let socket = SocketClient::new(home.join("sock"));
         self.members.push(Member { name, home, socket, process: None });

@@ -101,7 +101,9 @@ impl Target {
         let (route, key, mut body, field) = match operation.algorithm {
             Algorithm::Ecdsa => ("sign", "ec", json!({"input": data, "prehashed": true}), "signature"),
             Algorithm::Hmac => ("hmac", "hmac", json!({"input": data}), "hmac"),
-            Algorithm::Gcm if !operation.decrypts => ("encrypt", "aes", json!({"plaintext": data}), "ciphertext"),
+            Algorithm::Gcm if !operation.decrypts => {
+                ("encrypt", "aes", json!({"plaintext": data}), "ciphertext")
+            }
             _ => return Err("this operation is not compared with OpenBao".into()),
         };
         let (path, text) = (format!("transit/{route}/{key}"), body.to_string());
@@ -111,7 +113,9 @@ impl Target {
             Algorithm::Gcm => ("decrypt", "plaintext", json!(data)),
             _ => ("verify", "valid", json!(true)),
         };
-        if self.request("POST", &format!("transit/{inverse}/{key}"), &body.to_string())?["data"][result] != right {
+        if self.request("POST", &format!("transit/{inverse}/{key}"), &body.to_string())?["data"][result]
+            != right
+        {
             return Err(format!("the answer to {path} does not {inverse}").into());
         }
         Ok((format_request("POST", &path, &self.token, &text), format!(r#""{field}":"vault:v1:"#)))

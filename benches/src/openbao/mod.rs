@@ -57,10 +57,13 @@ pub async fn run_http(options: &Options) -> Fallible<()> {
         group.wait_in_sync(index).await?;
     }
     let (active, folder) = (group.primary().await?, group.home(0).join("application"));
-    group.run(active, &["client", "add", "application", "--kmip", "--out", &folder.display().to_string()]).await?;
+    group
+        .run(active, &["client", "add", "application", "--kmip", "--out", &folder.display().to_string()])
+        .await?;
     let login = group.run(active, &["client", "token", "application"]).await?;
     let token = login["token"].as_str().ok_or("'client token' has printed no token")?.into();
-    let target = Target { ports, active, authority: folder.join("authority.pem"), token, routing: Routing::Active };
+    let target =
+        Target { ports, active, authority: folder.join("authority.pem"), token, routing: Routing::Active };
     target.fill()?;
     rates::run(options, &Systems { group, side: Side::Http(target), cluster }, &rates::HTTP).await
 }

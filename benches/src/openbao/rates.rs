@@ -35,7 +35,12 @@ const TWICE: &str = "over HTTP, at least twice OpenBao";
 pub const HTTP: Comparison = Comparison {
     title: "Over HTTP, beside OpenBao",
     rounds: 5,
-    goals: [(Call::ECDSA, 2.0, TWICE), (Call::GCM, 2.0, TWICE), (Call::Read, 2.0, TWICE), (Call::Write, 2.0, TWICE)],
+    goals: [
+        (Call::ECDSA, 2.0, TWICE),
+        (Call::GCM, 2.0, TWICE),
+        (Call::Read, 2.0, TWICE),
+        (Call::Write, 2.0, TWICE),
+    ],
 };
 /// After a round, followers and garbage collectors finish their work before the other system is measured.
 const SETTLING_TIME: Duration = Duration::from_millis(100);

@@ -163,7 +163,9 @@ pub(super) fn decimal(digits: &str) -> Result<Zeroizing<Vec<u8>>> {
     /// Enough for the largest RSA key. The conversion takes quadratic time.
     const DIGITS_MAX: usize = 2500;
     if digits.len() > DIGITS_MAX || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
-        return Err(Problem::InvalidKey("one of its numbers is not exact, as after a tool for JSON has rounded it"));
+        return Err(Problem::InvalidKey(
+            "one of its numbers is not exact, as after a tool for JSON has rounded it",
+        ));
     }
     let mut number = BigNum::from_dec_str(digits)?;
     let bytes = number.to_vec().into();

@@ -72,7 +72,9 @@ fn read_hmac_key(text: &str) -> Result<Content> {
 fn read_key(text: &str, algorithm: KeyAlgorithm) -> Result<Content> {
     const ED25519_BYTES: usize = 64;
     let bytes = match decode(text) {
-        Ok(bytes) if !algorithm.is_pair() || bytes.len() == ED25519_BYTES => return bare_key(algorithm, &bytes),
+        Ok(bytes) if !algorithm.is_pair() || bytes.len() == ED25519_BYTES => {
+            return bare_key(algorithm, &bytes);
+        }
         Ok(der) => der,
         Err(_) if algorithm.is_pair() => Zeroizing::new(text.into()),
         Err(problem) => return Err(problem),

@@ -95,7 +95,8 @@ fn has_mark_of_backup(text: &str) -> bool {
 pub fn read(bytes: &[u8], named: Option<KeyAlgorithm>) -> Result<TransitKey, FileError> {
     keyraft_token::key_math::init();
     let key = read_text(&text::normalize(bytes), named).map_err(Problem::explain::<FileError>)?;
-    let mut types = key.versions.iter().filter_map(|it| algorithm_of(it.key.as_ref().or(it.hmac_key.as_ref())?));
+    let mut types =
+        key.versions.iter().filter_map(|it| algorithm_of(it.key.as_ref().or(it.hmac_key.as_ref())?));
     match named.and_then(|named| types.find(|found| *found != named.in_token()).zip(Some(named))) {
         Some((found, named)) => Err(FileError::new(
             format!("the file has keys of the type {found}, not {named}"),
@@ -109,7 +110,10 @@ fn read_text(text: &str, named: Option<KeyAlgorithm>) -> Result<TransitKey> {
     if let Some(start) = text.find(BACKUP_MARK) {
         let (before, (encoded, after)) = (&text[..start], split_base64(&text[start..]));
         if [before, after].iter().any(|rest| crate::is_recognized(rest.as_bytes())) {
-            return Err(Problem::Format("a transit backup and further keys", "give each backup a file of its own"));
+            return Err(Problem::Format(
+                "a transit backup and further keys",
+                "give each backup a file of its own",
+            ));
         }
         return backup::read(&text::base64(encoded).ok_or(Problem::Damaged("the transit backup"))?);
     }
