@@ -6,19 +6,20 @@ SHIPPED := $(TARGET)/shipped
 # The library, and the crates that it needs.
 PUBLISHED := keyraft $(addprefix keyraft-,client core custody engine engine-cluster kmip macros policy protocol state storage token)
 # The other scripts predate these checks.
-CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/outside.sh dev/rustc dev/soak.sh dev/test.sh dev/tokens.sh \
+CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/http-tools.sh dev/outside.sh dev/rustc dev/soak.sh dev/test.sh dev/tokens.sh \
 	dev/record-groups.sh dev/service.sh \
 	$(wildcard packaging/*.sh packaging/rpm/*) $(patsubst %,packaging/test/%.sh,formats manual platforms reproducible steps) \
 	dev/kubernetes.sh tests/kubernetes/manual.sh tests/tests/clients/key_formats/files.sh \
 	tests/tests/clients/migration/programs.sh
 CHECKED_PYTHON := tests/tests/clients/conformance/barbican_plugin.py tests/tests/group/keys/round_trips.py \
 	tests/tests/group/access/guards.py tests/tests/group/keys/key_types.py tests/tests/group/keys/mechanisms.py tests/tests/group/keys/streams.py \
-	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip/*.py)) $(wildcard tests/kubernetes/*.py)
+	$(filter-out %/kmip_client.py,$(wildcard tests/tests/group/kmip/*.py)) $(wildcard tests/kubernetes/*.py) \
+	$(wildcard tests/tests/clients/http/*.py)
 TYPED_PYTHON := packaging/train.py jepsen-lite/histories/convert.py
 
 .PHONY: help demo test test-all test-ci test-rest test-long fresh lint doc soak bench bench-addresses bench-programs fix build deps-build deps-test deps-bench
 .PHONY: packages image test-packages test-crates test-outside test-tokens soak-upgrade deps-rest deps-long conformance
-.PHONY: dist test-platforms test-kubernetes bench-large
+.PHONY: dist test-platforms test-kubernetes test-http bench-large
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
@@ -27,6 +28,7 @@ help:
 	@echo "make test-tokens  groups with NSS, openCryptoki, SoftHSM and emulated HSMs, and a software TPM (as root)"
 	@echo "make test-platforms  old C libraries, musl, emulated arm64, and a repeated build of the module (as root)"
 	@echo "make test-kubernetes  the Helm chart, with a real API server (as root)"
+	@echo "make test-http  sops, cosign, OpenTofu, hvac and bao while members fail, and a comparison with OpenBao"
 	@echo "make conformance  pkcs11-check, Barbican and OpenDNSSEC on embedded and on SoftHSM members"
 	@echo "make packages  Debian packages, RPMs and archives for this machine's architecture, in $(TARGET)/packages"
 	@echo "make dist    the same for amd64 and arm64, with the module for musl and the optimizations that take long"
@@ -117,7 +119,13 @@ test: deps-test lint
 	dev/test.sh quick
 	$(TARGET)/debug/jepsen-lite run --rung sim --nemesis all --time 5 --seed 1..4 --out $(TARGET)/simulated
 
-test-all: test test-rest test-long test-outside test-tokens test-platforms test-kubernetes conformance
+test-all: test test-rest test-long test-outside test-tokens test-platforms test-kubernetes test-http conformance
+
+# KEYRAFT_HTTP_SEEDS=FIRST..END selects other sequences for the comparison with OpenBao.
+test-http: deps-rest
+	@dev/http-tools.sh
+	cargo test --workspace --test commands --test clients --no-run
+	cargo test --workspace --test clients -- --include-ignored http::
 
 # ONLY selects tests by name, such as `embedded` or `barbican`, and FILES selects files of pkcs11-check.
 conformance:
@@ -125,8 +133,8 @@ conformance:
 	@dev/conformance-tools.sh
 # The test `commands` makes cargo build the program.
 	cargo test --workspace --test commands --test clients --no-run
-# Of the tests of clients, only these are marked as ignored.
-	KEYRAFT_CONFORMANCE_FILES='$(FILES)' cargo test --workspace --test clients -- --ignored --nocapture $(ONLY)
+# Of the tests of clients, only these and one of `test-http` are marked as ignored.
+	KEYRAFT_CONFORMANCE_FILES='$(FILES)' cargo test --workspace --test clients -- --ignored --skip http:: --nocapture $(ONLY)
 
 # A member's life on each token, some of them in a Debian system of their own. Requires root.
 test-tokens: deps-test

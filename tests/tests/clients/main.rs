@@ -8,6 +8,7 @@ mod exports; // exported functions
 mod faults; // killed members, misbehaving applications
 mod gnutls; // GnuTLS
 mod host; // what the module uses of its host
+mod http; // OpenBao's clients, and OpenBao's answers
 mod import; // `key import`
 mod java; // Java
 mod key_formats; // the key files that these programs write
