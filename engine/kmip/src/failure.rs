@@ -166,6 +166,7 @@ fn in_kmip_terms(error: &ApiError) -> String {
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         let reason = match error.ckr() {
+            _ if error.is_outside_scope => return Reason::PermissionDenied.because(error.message),
             _ if error.is_not_found() => Reason::ObjectNotFound,
             _ if error.kind == FailureKind::Unsupported => Reason::FeatureNotSupported,
             CKR_PIN_INCORRECT

@@ -58,6 +58,7 @@ impl From<ApiError> for Failure {
         let status = match error.kind {
             // A member with a quorum may know the grant or the key.
             _ if error.is_unconfirmed() => StatusCode::SERVICE_UNAVAILABLE,
+            _ if error.is_outside_scope => return Self::denied(error),
             Forbidden
             | Pkcs11 {
                 code:

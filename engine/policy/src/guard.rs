@@ -6,7 +6,8 @@
 
 use crate::Caller;
 use crate::partition_rules::PartitionAccess;
-use keyraft_core::domain::{Feature, Principal};
+use crate::scopes::check_unchanged;
+use keyraft_core::domain::{Feature, LogIndex, Principal};
 use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, SlotCall};
 use keyraft_state::State;
 
@@ -69,15 +70,23 @@ impl Guard {
         self.call.iter().try_for_each(|(who, access)| access.check_permission(state, who))
     }
 
-    /// Takes out of an answer whatever belongs to another partition.
+    /// Ends a call whose caller has got another scope after the entry `begun`.
+    ///
+    /// # Errors
+    /// [`FailureKind::Busy`], so that the next attempt is decided anew.
+    pub fn check_unchanged(&self, state: &State, begun: LogIndex) -> ApiResult<()> {
+        self.call.iter().try_for_each(|(who, access)| check_unchanged(state, (who, access.partition), begun))
+    }
+
+    /// Takes out of an answer whatever belongs to another partition, or is outside of the caller's scope.
     ///
     /// # Errors
     /// The grant was revoked, or the key was moved, during a call that changes nothing.
-    pub fn restrict(&self, state: &State, mut answer: Answer) -> ApiResult<Answer> {
+    pub fn restrict(&self, state: &State, begun: LogIndex, mut answer: Answer) -> ApiResult<Answer> {
         if let (Some((who, access)), Answer::Slot(reply) | Answer::Operator { reply, .. }) =
             (&self.call, &mut answer)
         {
-            access.restrict(state, who, &mut reply.answer)?;
+            access.restrict(state, (who, begun), &mut reply.answer)?;
         }
         Ok(answer)
     }

@@ -14,7 +14,7 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Mechanism, MechanismError,
-    ObjectClass, SupportedMechanism, UseKind,
+    ObjectClass, ScopeOperation, SupportedMechanism, UseKind,
 };
 use keyraft_protocol::{ApiError, ApiResult, Role};
 
@@ -80,11 +80,12 @@ impl KeyUsage {
     }
 }
 
-/// Only the logged-in user can see a private object.
+/// Only the logged-in user can see a private object, and nobody one outside of its scope.
 ///
 /// # Errors
-/// USER_NOT_LOGGED_IN.
+/// USER_NOT_LOGGED_IN, OBJECT_HANDLE_INVALID.
 pub fn may_see(traits: &ObjectFlags, permit: &Permit<'_>) -> ApiResult<()> {
+    permit.check_shown(traits)?;
     may_see_private(traits.flags.is_set(A::PRIVATE), permit)
 }
 
@@ -105,8 +106,10 @@ pub fn may_see_private(private: bool, permit: &Permit<'_>) -> ApiResult<()> {
 /// # Errors
 /// The CKR_ constant with the reason.
 pub fn may_use(traits: &ObjectFlags, usage: KeyUsage, mechanism: u64, permit: &Permit<'_>) -> ApiResult<()> {
-    let Some(algorithm) = traits.algorithm else { return Err(usage.unknown()) };
-    may_see(traits, permit)?;
+    let Some(algorithm) = traits.algorithm.filter(|_| permit.shows(traits)) else {
+        return Err(usage.unknown());
+    };
+    may_see_private(traits.flags.is_set(A::PRIVATE), permit)?;
     let Some(supported) = SupportedMechanism::find(mechanism) else {
         return Err(ApiError::pkcs11(CKR_MECHANISM_INVALID, MechanismError::NotSupported(mechanism)));
     };
@@ -119,6 +122,7 @@ pub fn may_use(traits: &ObjectFlags, usage: KeyUsage, mechanism: u64, permit: &P
         };
         return Err(ApiError::pkcs11(code, text));
     }
+    permit.check_use(traits, usage, supported)?;
     if !traits.flags.is_set(usage.flag()) {
         let text = format!("the key does not have {}", usage.flag());
         return Err(ApiError { lacks_usage: true, ..ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, text) });
@@ -149,10 +153,14 @@ pub fn may_wrap(
     may_use(&ObjectFlags::of(wrapping), KeyUsage::Wrap, mechanism, permit)?;
     check_no_padding_oracle(wrapping, mechanism)?;
     let traits = ObjectFlags::of(key);
+    if !permit.shows(&traits) {
+        return Err(KeyUsage::Sign.unknown());
+    }
     may_see(&traits, permit)?;
     if !matches!(key.class, ObjectClass::PrivateKey | ObjectClass::SecretKey) {
         return Err(ApiError::pkcs11(CKR_KEY_NOT_WRAPPABLE, "only secret and private keys are wrapped"));
     }
+    permit.require(&traits, ScopeOperation::Extract, CKR_KEY_NOT_WRAPPABLE)?;
     key_owner::check_caller(key, permit.certificate(), CKR_KEY_NOT_WRAPPABLE)?;
     if !key.flag(A::EXTRACTABLE) {
         return Err(ApiError::pkcs11(CKR_KEY_UNEXTRACTABLE, "the key is not extractable"));
@@ -218,7 +226,8 @@ fn check_no_padding_oracle(key: &AttributeRecord, mechanism: u64) -> ApiResult<(
 /// # Errors
 /// USER_NOT_LOGGED_IN, ACTION_PROHIBITED.
 pub fn may_touch(traits: &ObjectFlags, permission: A, permit: &Permit<'_>) -> ApiResult<()> {
-    may_see(traits, permit)?;
+    permit.check_touch(traits, permission)?;
+    may_see_private(traits.flags.is_set(A::PRIVATE), permit)?;
     if traits.flags.is_set(permission) {
         return Ok(());
     }

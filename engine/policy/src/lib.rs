@@ -5,7 +5,7 @@
 //! 3. A [`Guard`] checks the role in the partition at each member that the request passes.
 //! 4. [`authorize`] makes the [`Permit`] at the member that executes it. A call to a slot reaches no object without
 //!    one.
-//! 5. The rules of [`key_uses`] compare that permit with the attributes of each key.
+//! 5. The rules of [`key_uses`] compare that permit with the attributes of each key, and its scope with the key's label.
 //! 6. On the way back, the guard, [`Admitted::restrict`] and [`ValueRequest`] take out what the caller may not see.
 //!
 //! The crate has no IO, clock, randomness or token, so each decision follows from its arguments alone and can be tested
@@ -44,6 +44,7 @@ pub mod object_flags; // the properties that operations and searches need
 mod operator_limits; // operators of some partitions, or for backups
 mod partition_rules; // what a call needs in its partition
 mod permit; // the decision about a call
+mod scopes; // grants that name keys, rings and values
 mod senders; // which requests each kind of caller may send
 #[cfg(test)]
 mod tests;

@@ -4,9 +4,13 @@
 //! or has another type counts as false, so a usage is only permitted if the record says so.
 
 use crate::key_dates::Dates;
+use crate::names::value_name;
+use crate::scopes::mark_of;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyState, ObjectClass,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyState, LogIndex,
+    ObjectClass,
 };
+use std::sync::Arc;
 
 /// The boolean attributes. Each is a bit of a mask.
 pub const FLAGS: [A; 24] = [
@@ -79,12 +83,21 @@ pub struct ObjectFlags {
     pub dates: Option<Box<Dates>>,
     /// CKA_ALLOWED_MECHANISMS. An empty list allows all.
     pub allowed: Box<[u64]>,
+    /// CKA_LABEL. Every use of a key takes a copy of these properties, which shares it.
+    pub label: Arc<str>,
+    /// True for a data object that is a value.
+    pub is_value: bool,
+    /// For a session object: the scope under which it was created.
+    pub(crate) scope_mark: LogIndex,
 }
 
 impl ObjectFlags {
     pub fn of(record: &AttributeRecord) -> Self {
         Self {
             class: record.class,
+            label: String::from_utf8_lossy(record.bytes(A::LABEL)).into(),
+            is_value: value_name(record).is_some(),
+            scope_mark: mark_of(record),
             algorithm: record.algorithm,
             flags: Flags::of(&record.attributes),
             state: KeyState::of(&record.attributes),

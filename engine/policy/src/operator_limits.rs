@@ -85,7 +85,9 @@ impl Own<'_> {
                 P::Set(settings) => settings.quotas.is_empty(),
                 P::Create(_) | P::Delete => false,
                 // The team of another partition could then no longer manage its own client.
-                P::Grant(client, _) => client.application().is_none_or(|client| self.has_client(&client)),
+                P::Grant(client, _) | P::GrantScope(client, ..) => {
+                    client.application().is_none_or(|client| self.has_client(&client))
+                }
                 P::Revoke(_) | P::Protect(_) | P::Unprotect(_) | P::Purge(_) => true,
                 P::RefuseUnlocked(_) | P::RecordUses(..) => true,
             },

@@ -7,11 +7,12 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+use crate::scopes::{Scope, check_unchanged};
 use cryptoki_sys::{
     CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_OBJECT_HANDLE_INVALID, CKR_TOKEN_NOT_PRESENT,
     CKR_TOKEN_WRITE_PROTECTED,
 };
-use keyraft_core::domain::{ClientRole, ObjectId, PartitionId, Principal, Revision};
+use keyraft_core::domain::{ClientRole, LogIndex, ObjectId, PartitionId, Principal, Revision};
 use keyraft_protocol::{
     ApiError, ApiResult, FailureKind, KeyRef, Persistence, SlotAnswer, SlotCall, SlotRequest, ValueAnswer,
     ValueCall, unextractable,
@@ -193,19 +194,28 @@ impl PartitionAccess {
     }
 
     /// Takes out of an answer whatever belongs to another partition, whichever code has made it. This also ends calls
-    /// during which the grant was revoked or the key was moved.
-    pub fn restrict(&self, state: &State, who: &Principal, answer: &mut SlotAnswer) -> ApiResult<()> {
+    /// during which the grant was revoked or changed, or the key was moved. `begun` is the last entry before the call.
+    pub fn restrict(
+        &self,
+        state: &State,
+        (who, begun): (&Principal, LogIndex),
+        answer: &mut SlotAnswer,
+    ) -> ApiResult<()> {
         let is_foreign = |object: &ObjectId| state.is_foreign(self.partition, *object);
         let foreign = self.objects.iter().flatten().find(|object| is_foreign(object));
         // A change was checked when it was applied. It has happened, so it is not refused now.
         if self.needs == Needs::Role(ClientRole::User) {
             self.check_permission(state, who)?;
+            check_unchanged(state, (who, self.partition), begun)?;
             if let Some(object) = foreign {
                 return Err(ApiError::pkcs11(
                     CKR_OBJECT_HANDLE_INVALID,
                     format!("there is no object {object}"),
                 ));
             }
+        }
+        if let Some(scope) = Scope::of(state, who, self.partition) {
+            scope.restrict(answer);
         }
         match answer {
             SlotAnswer::Found { objects, .. } => objects.retain(|object| !is_foreign(object)),
@@ -242,7 +252,9 @@ pub fn partition_failure_kind(rejection: &PartitionRejection) -> FailureKind {
         PartitionRejection::NoSuchPartition(_) | PartitionRejection::NoSuchGrant(..) => FailureKind::NotFound,
         PartitionRejection::NotGranted(_) => FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT },
         PartitionRejection::NotAnOfficer(..) => FailureKind::Pkcs11 { code: CKR_TOKEN_WRITE_PROTECTED },
-        PartitionRejection::Protected(_) => FailureKind::Pkcs11 { code: CKR_ACTION_PROHIBITED },
+        PartitionRejection::Protected(_) | PartitionRejection::OutsideScope(_) => {
+            FailureKind::Pkcs11 { code: CKR_ACTION_PROHIBITED }
+        }
         PartitionRejection::NotKept(_) => FailureKind::NotFound,
         PartitionRejection::Quota(..) | PartitionRejection::KeptFull(..) => {
             FailureKind::Pkcs11 { code: CKR_DEVICE_MEMORY }

@@ -16,12 +16,14 @@
 //! function, so that it runs in its place in the order, and not for a caller that is refused before.
 
 use crate::partition_rules::PartitionAccess;
+use crate::scopes::{Scope, check_unchanged};
 use crate::senders::check_sender;
-use crate::{Caller, usages};
+use crate::{Caller, ObjectFlags, usages};
 use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_USER_NOT_LOGGED_IN};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, ClientRole, ContentKey, Fingerprint, LoginForChanges, LoginMethod,
-    Mechanism, MemberId, ObjectId, PartitionId, Principal, Role, SupportedMechanism,
+    AttributeRecord, AttributeType as A, AttributeValue as V, ClientRole, ContentKey, Fingerprint, LogIndex,
+    LoginForChanges, LoginMethod, Mechanism, MemberId, ObjectId, PartitionId, Principal, Role,
+    ScopeOperation, SupportedMechanism,
 };
 use keyraft_protocol::{
     ApiError, ApiResult, InDoubt, KeyRef, Senders, SlotAnswer, SlotCall, SlotRequest, Ticket,
@@ -82,11 +84,17 @@ pub struct Permit<'a> {
     key: Option<ContentKey>,
     /// For calls that create or wrap a key: false if the role in the partition lets the caller change no token object.
     may_change: bool,
+    /// None if the caller has the whole partition.
+    pub(crate) scope: Option<Scope>,
+    /// The mechanism with which the call uses a key.
+    pub(crate) mechanism: Option<&'a Mechanism>,
+    /// The last entry of the state that has decided.
+    decided: LogIndex,
     now: i64,
     is_delegated: bool,
 }
 
-/// Checks the kind of caller, its role in the partition, its login and the mechanism, in this order.
+/// Checks the kind of caller, its role and its scope in the partition, its login and the mechanism, in this order.
 ///
 /// # Errors
 /// The first of these that fails.
@@ -104,6 +112,9 @@ pub fn authorize<'a>(
         certificate: caller.certificate(state),
         key: None,
         may_change: true,
+        scope: None,
+        mechanism: None,
+        decided: state.applied(),
         now: facts.now,
         is_delegated: facts.is_delegated,
     };
@@ -124,6 +135,11 @@ pub fn authorize<'a>(
     access.check_form(&call.who, is_operator).map_err(Refusal::Partition)?;
     access.check_permission(state, &call.who).map_err(Refusal::Partition)?;
     let mut permit = permit(Cow::Borrowed(&call.who), access);
+    permit.scope = Scope::of(state, &call.who, partition);
+    if let Some(scope) = &permit.scope {
+        scope.check_call(call).map_err(Refusal::Partition)?;
+        permit.mechanism = call.request.key_use().map(|(mechanism, _)| mechanism);
+    }
     match &call.request {
         // These need no login, or check a PIN or the ticket themselves. Their permit shows no private object.
         SlotRequest::Info
@@ -153,7 +169,10 @@ pub fn authorize<'a>(
     // An operator may also use a mechanism that no token lists.
     if let Some((&Mechanism { number, .. }, function)) = call.request.key_use().filter(|_| !is_operator) {
         let mut members = state.members().filter(|(id, _)| !call.is_to_member_slot() || *id == facts.member);
-        if !members.any(|(_, row)| row.info.profile.lists(number, function))
+        // For a client that may not choose an IV, every token with GCM has the mechanism that generates one.
+        let standard =
+            Some(Mechanism::standard_number(number)).filter(|it| *it != number && state.has_scope(&call.who));
+        if !members.any(|(_, row)| row.info.profile.lists(standard.unwrap_or(number), function))
             || SupportedMechanism::find(number).is_none_or(|row| row.functions & function == 0)
         {
             let text = format!("mechanism {number:#x} is not supported for this function");
@@ -255,9 +274,15 @@ impl Permit<'_> {
         key: &AttributeRecord,
     ) -> AttributeRecord {
         let mut record = key.clone();
+        let lacks = |operation| self.is_scoped() && !self.allows(&ObjectFlags::of(key), operation);
+        // The rules let more be made of a key whose value the caller can read anyway.
+        if record.class.is_resident() && lacks(ScopeOperation::Extract) {
+            record.attributes.insert(A::SENSITIVE, V::Bool(true));
+        }
         // The creator of a session object could have chosen any attributes.
         if id.is_some_and(|id| state.partitions().placement(id).protected)
             || key.flag(A::TOKEN) && !(self.may_change && key.flag(A::MODIFIABLE))
+            || lacks(ScopeOperation::Manage)
         {
             usages::fix_permissions(&mut record);
         }
@@ -269,6 +294,14 @@ impl Permit<'_> {
     /// # Errors
     /// The grant was revoked, or the key was moved.
     pub fn restrict(&self, state: &State, answer: &mut SlotAnswer) -> ApiResult<()> {
-        self.access.restrict(state, self.who(), answer)
+        self.access.restrict(state, (self.who(), self.decided), answer)
+    }
+
+    /// Precedes the proposal of a change, whose names the state machine cannot compare with a scope.
+    ///
+    /// # Errors
+    /// [`Busy`](keyraft_protocol::FailureKind::Busy) if the caller's scope has changed since the decision.
+    pub fn check_current(&self, state: &State) -> ApiResult<()> {
+        check_unchanged(state, (self.who(), self.partition()), self.decided)
     }
 }

@@ -106,6 +106,8 @@ pub struct ApiError {
     pub caveat: Option<Caveat>,
     /// True if the key lacks the usage. PKCS#11 has one code for that and for a key's state, but KMIP has two.
     pub lacks_usage: bool,
+    /// True if the scope of the caller's grant does not allow the call.
+    pub is_outside_scope: bool,
     /// What is known of a destroyed object that a KMIP client has tried to read.
     pub tombstone: Option<Tombstone>,
     /// The request that has to be approved before this can be repeated.
@@ -126,6 +128,7 @@ impl ApiError {
             message: message.to_string(),
             caveat: None,
             lacks_usage: false,
+            is_outside_scope: false,
             tombstone: None,
             approval: None,
             lacking: Vec::new(),

@@ -1,7 +1,7 @@
 //! How calls name their partition, and what clients and operators learn about partitions.
 
 use crate::Principal;
-use keyraft_core::domain::{ClientRole, MemberId, Name, PartitionId, QuotaUsage, Resource};
+use keyraft_core::domain::{ClientRole, GrantScope, MemberId, Name, PartitionId, QuotaUsage, Resource};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -85,7 +85,7 @@ impl From<EncodedTarget> for CallTarget {
 }
 
 /// A partition in `partition list`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionRow {
     pub id: PartitionId,
     pub name: Name,
@@ -109,4 +109,6 @@ pub struct PartitionRow {
     pub grants: Vec<(Principal, ClientRole)>,
     /// Those of them that work here unless they name a partition.
     pub oldest_grant_of: Vec<Principal>,
+    /// The scopes of those of them that do not have the whole partition.
+    pub scopes: BTreeMap<Principal, GrantScope>,
 }

@@ -71,6 +71,7 @@ pub(crate) fn partition_rows(group: GroupId, state: &State) -> Vec<PartitionRow>
         applications.chain(state.partitions().grants().clients().cloned()).collect();
     let mut grants = BTreeMap::<_, Vec<_>>::new();
     let mut oldest = BTreeMap::<_, Vec<_>>::new();
+    let mut scopes = BTreeMap::<_, BTreeMap<_, _>>::new();
     for client in clients {
         let roles = state.partitions().grants().of(&client);
         if let Some((partition, _)) = roles.first() {
@@ -78,6 +79,8 @@ pub(crate) fn partition_rows(group: GroupId, state: &State) -> Vec<PartitionRow>
         }
         for (partition, role) in roles {
             grants.entry(partition).or_default().push((client.clone(), role));
+            let scope = state.scope_of(&client, partition).map(|scope| (client.clone(), scope.clone()));
+            scopes.entry(partition).or_default().extend(scope);
         }
     }
     let rows = state.partitions().iter().map(|(id, partition)| PartitionRow {
@@ -93,6 +96,7 @@ pub(crate) fn partition_rows(group: GroupId, state: &State) -> Vec<PartitionRow>
         deleted: state.deleted().kept_usage(id).objects,
         grants: grants.remove(&id).unwrap_or_default(),
         oldest_grant_of: oldest.remove(&id).unwrap_or_default(),
+        scopes: scopes.remove(&id).unwrap_or_default(),
     });
     rows.collect()
 }

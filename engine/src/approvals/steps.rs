@@ -82,7 +82,9 @@ pub(super) fn step_of(
 /// What a name stands for now.
 fn circumstances(state: &State, action: &A) -> Option<String> {
     match action {
-        A::Partition(_, PartitionChange::Grant(client, _)) => describe_client(state, &client.application()?),
+        A::Partition(_, PartitionChange::Grant(client, _) | PartitionChange::GrantScope(client, ..)) => {
+            describe_client(state, &client.application()?)
+        }
         A::ResumeOperator(name) => {
             let (_, key) = state.access().operators().find(|(listed, _)| *listed == name)?;
             Some(format!("its TLS key is {key}"))

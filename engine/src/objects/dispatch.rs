@@ -217,6 +217,7 @@ impl Objects {
             || failure.kind == FailureKind::Unsupported
             || failure.is_token_limit() && self.has_other_kind_of_token()
             || failure.retry_advice() != RetryAdvice::Fail
+            || failure.is_outside_scope
             || failure.is_doubtful();
         (!goes_on).then_some(failure)
     }

@@ -79,6 +79,12 @@ impl Names {
     ) -> ApiResult<()> {
         let (record, partition) = (&content.record, permit.partition());
         let claim = Claim { record, origin };
+        permit.check_claim(claim)?;
+        if permit.is_scoped() && claim.takes(A::ID) {
+            let holders = self.matches(partition, &[(A::ID, V::Bytes(record.bytes(A::ID).into()))].into());
+            let mut holders = holders.into_iter().filter_map(|id| self.index.entry(id));
+            holders.try_for_each(|holder| permit.check_shared_id(claim, &holder))?;
+        }
         // PyKMIP gives all objects without a name the same one, by which nobody selects them.
         let is_unnamed = belongs_to_kmip(record) && keyraft_kmip::is_default_name(record.bytes(A::LABEL));
         if permit.is_operator()
@@ -295,6 +301,7 @@ impl Names {
         if let Some(state) = self.cx.repeated(context)? {
             return Ok(CommandResult::Request(state));
         }
+        self.cx.state.read(|state| permit.check_current(state))?;
         let Some((object, phase)) = self.find_obstacle(condition, permit) else {
             return self.propose_in(term, creation?).await;
         };
@@ -316,7 +323,7 @@ impl Names {
                         && !condition.except.contains(&id)
                         && state.object(id).is_some_and(|row| may_match(&template, row.class, permit))
                 };
-                self.index.search(&template, permit.sees_private(), None, 1, counts).objects.pop()
+                self.index.search_for(permit, (&template, &[]), None, 1, counts).objects.pop()
             })?;
             Some((object, state.object(object)?.phase.clone()))
         })

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use cryptoki_sys::{CKR_ACTION_PROHIBITED, CKR_OBJECT_HANDLE_INVALID};
+use cryptoki_sys::{CKF_ENCRYPT, CKM_AES_GCM, CKR_ACTION_PROHIBITED, CKR_OBJECT_HANDLE_INVALID};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType, AttributeType as A, Attributes, ClientRole, ContentKey, Fingerprint,
-    IsolatedService, KeyLock, ObjectId, PartitionId, Tombstone, Unlocked,
+    AttributeRecord, AttributeType, AttributeType as A, Attributes, CKM_KEYRAFT_AES_GCM, ClientRole,
+    ContentKey, Fingerprint, IsolatedService, KeyLock, MechanismInfo, ObjectId, PartitionId, Tombstone,
+    Unlocked,
 };
 use keyraft_core::{codec, limits};
 use keyraft_kmip::{IndexedObjects, Term};
@@ -55,11 +56,15 @@ impl Reads {
         let info = self.cx.state.read(|state| {
             let group = state.group()?;
             let by_value = |key| may_pass_by_value(state, key);
+            let mut mechanisms = mechanisms::of_group(state, &mechanisms::KeyRules::new(state, &by_value));
+            if state.has_scope(permit.who()) {
+                offer_generated_ivs(&mut mechanisms);
+            }
             Some(SlotInfo {
                 group: group.id,
                 label: state.token_label(partition)?,
                 applied: state.applied(),
-                mechanisms: mechanisms::of_group(state, &mechanisms::KeyRules::new(state, &by_value)),
+                mechanisms,
                 fences: state.options().isolated_service == IsolatedService::Fence,
                 login: state.access().login_method(permit.who()),
                 user_pin,
@@ -146,7 +151,7 @@ impl Reads {
                     state.content_in(permit.partition(), id).is_some()
                         && state.object(id).is_some_and(|row| may_match(template, row.class, permit))
                 };
-                self.index.search(template, permit.sees_private(), after, limits::FOUND_MAX, active)
+                self.index.search_for(permit, (template, &[]), after, limits::FOUND_MAX, active)
             });
             (page.objects, page.more)
         });
@@ -276,6 +281,15 @@ impl Reads {
     }
 }
 
+/// A client that may only encrypt must not choose the IV. Its programs leave that to the member if they find this mechanism.
+fn offer_generated_ivs(mechanisms: &mut Vec<MechanismInfo>) {
+    let find = |number| mechanisms.binary_search_by_key(&number, |info| info.number);
+    if let (Ok(gcm), Err(at)) = (find(CKM_AES_GCM), find(CKM_KEYRAFT_AES_GCM)) {
+        let info = MechanismInfo { number: CKM_KEYRAFT_AES_GCM, flags: CKF_ENCRYPT, ..mechanisms[gcm] };
+        mechanisms.insert(at, info);
+    }
+}
+
 /// The first record, and the following ones that fit in the same answer.
 fn fitting(
     first: (ObjectId, AttributeRecord),
@@ -299,7 +313,7 @@ impl IndexedObjects for VisibleObjects<'_> {
         let Self(reads, permit) = self;
         reads.cx.state.read(|state| {
             let is_active = |id| state.content_in(permit.partition(), id).is_some();
-            reads.index.search_with_terms((template, terms), permit.sees_private(), is_active)
+            reads.index.search_for(permit, (template, terms), None, usize::MAX - 1, is_active).objects
         })
     }
 
@@ -311,7 +325,9 @@ impl IndexedObjects for VisibleObjects<'_> {
         let Self(reads, permit) = self;
         let Some(name) = reads.cx.active_content(permit.partition(), object) else { return Ok(None) };
         let record = reads.keyring.record(name)?;
-        Ok(may_see(&ObjectFlags::of(&record), permit).is_ok().then(|| visible(&record)))
+        Ok(may_see(&ObjectFlags::of(&record), permit)
+            .ok()
+            .and_then(|()| permit.searched_record(visible(&record))))
     }
 
     fn certificate(&self) -> Option<Fingerprint> {
@@ -346,7 +362,7 @@ impl Reads {
 
     /// Adds the object's tombstone to the error of a read.
     fn with_tombstone(&self, failure: ApiError, object: ObjectId, permit: &Permit<'_>) -> ApiError {
-        if !failure.is_not_found() || !is_kmip(permit) {
+        if !failure.is_not_found() || !is_kmip(permit) || permit.is_scoped() {
             return failure;
         }
         let tombstone = self.cx.state.read(|state| state.tombstone(permit.partition(), object));

@@ -5,6 +5,7 @@ use crate::virtual_slot::Entry;
 use crate::virtual_slot::index::{EntryHasher, Index, Page};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{Attributes, EnvelopeContent, ObjectId, Version};
+use keyraft_policy::Permit;
 use keyraft_state::State;
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::sync::Arc;
@@ -83,14 +84,19 @@ impl ObjectIndex {
         self.entries.read().page(after, count)
     }
 
-    /// All objects that [`Index::find_with_terms`] finds.
-    pub fn search_with_terms(
+    /// Like [`Index::find_with_terms`], among the objects that the holder of a permit can find.
+    pub fn search_for(
         &self,
+        permit: &Permit<'_>,
         wanted: (&Attributes, &[keyraft_kmip::Term]),
-        private: bool,
+        after: Option<ObjectId>,
+        count: usize,
         accept: impl Fn(ObjectId) -> bool,
-    ) -> Vec<ObjectId> {
-        self.entries.read().find_with_terms(wanted, private, None, usize::MAX - 1, accept).objects
+    ) -> Page {
+        let index = self.entries.read();
+        let is_in_scope = |id| index.entry(id).is_some_and(|entry| permit.finds(entry, wanted.0));
+        let accept = |id| (!permit.is_scoped() || is_in_scope(id)) && accept(id);
+        index.find_with_terms(wanted, permit.sees_private(), after, count, accept)
     }
 
     /// See [`Index::find`].

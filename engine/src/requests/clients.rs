@@ -490,16 +490,24 @@ impl Dispatcher {
         execute: impl FnOnce() -> F,
     ) -> ApiResult<Answer> {
         request.check_form()?;
-        if let Err(refusal) = self.cx.state.read(|state| request.check(state)) {
+        let (begun, checked) = self.cx.state.read(|state| (state.applied(), request.check(state)));
+        if let Err(refusal) = checked {
             Box::pin(self.confirm_refusal(&request, refusal)).await?;
         }
-        let answer = execute().await?;
+        let answer = match execute().await {
+            Err(refusal) if refusal.is_outside_scope => {
+                Box::pin(self.confirm_refusal(&request, refusal.clone())).await?;
+                self.cx.state.read(|state| request.check_unchanged(state, begun))?;
+                return Err(refusal);
+            }
+            answer => answer?,
+        };
         let applied = self.cx.state.read(State::applied);
         // A member with a newer state has applied the same rules. For this one, a moved key is still at its old place.
         if matches!(&answer, Answer::Slot(reply) | Answer::Operator { reply, .. } if reply.index > applied) {
             return Ok(answer);
         }
-        self.cx.state.read(|state| request.restrict(state, answer))
+        self.cx.state.read(|state| request.restrict(state, begun, answer))
     }
 
     /// This member may have missed a grant, so a refusal is final only at the read index.

@@ -15,7 +15,7 @@ use keyraft_core::domain::{
 };
 use keyraft_kmip::{IndexEntry, Term};
 use keyraft_policy::key_values::remove_secret_value;
-use keyraft_policy::names::{value_name, version_of};
+use keyraft_policy::names::version_of;
 use keyraft_policy::object_flags::{FLAGS, Flags, ObjectFlags};
 
 use super::certificate::Validity;
@@ -29,8 +29,6 @@ pub struct Entry {
     pub version: Version,
     /// The properties that operations need.
     pub traits: ObjectFlags,
-    /// CKA_LABEL.
-    pub label: Box<str>,
     /// For a public key: CKA_PUBLIC_KEY_INFO.
     public_key_info: Box<[u8]>,
     /// A sorted list with a hash for each readable attribute that is not boolean, and for each of KMIP's terms.
@@ -43,8 +41,6 @@ pub struct Entry {
     pub is_wrapped: bool,
     /// See [`key_lock::of`]. The rotation that locks a key changes this within a version.
     pub lock: Option<KeyLock>,
-    /// True for a data object that is a value.
-    pub is_value: bool,
     is_ring_version: bool,
     /// None unless it is an X.509 certificate.
     pub validity: Option<Box<Validity>>,
@@ -233,7 +229,6 @@ impl EntryHasher {
         Entry {
             version,
             traits: ObjectFlags::of(record),
-            label: record.label().into(),
             public_key_info: match record.class {
                 ObjectClass::PublicKey => record.bytes(A::PUBLIC_KEY_INFO).into(),
                 _ => Box::default(),
@@ -244,7 +239,6 @@ impl EntryHasher {
             bytes: u32::try_from(record.value_bytes()).unwrap_or(u32::MAX),
             is_wrapped: false,
             lock: None,
-            is_value: value_name(record).is_some(),
             is_ring_version: version_of(record).is_some(),
             validity: Validity::of(record).map(Box::new),
         }

@@ -1,13 +1,13 @@
 //! Applies a command: dispatches it to the code for its kind, and checks what is common to all.
 
 use super::{
-    Applied, Author, Authorship, Command, CommandResult, Effects, PinChange, Rejection, RequestContext,
-    RequestState, State, malformed,
+    Applied, Author, Authorship, Command, CommandResult, Effects, ObjectChange, PinChange, Rejection,
+    RequestContext, RequestState, State, malformed,
 };
 use crate::objects::writer::ObjectWriter;
 use crate::values::changes::DataBefore;
 use keyraft_core::domain::{
-    ClientRole, GroupOption, KeyIssuer, LogIndex, OperatorRole, PartitionId, Principal,
+    ClientRole, GroupOption, KeyIssuer, LogIndex, OperatorRole, PartitionId, Principal, ScopeOperation,
 };
 
 pub(super) fn apply(state: &mut State, index: LogIndex, command: Command) -> Effects {
@@ -104,6 +104,12 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         }
         Command::ChangeObjects { request, author, change } => {
             let author = state.author_with_role(author, ClientRole::Officer)?;
+            state.check_scope(&author, |scope| match change {
+                ObjectChange::Value(_) | ObjectChange::Transact(_) | ObjectChange::Lease(_) => {
+                    scope.has(ScopeOperation::Write)
+                }
+                _ => scope.has_changes(),
+            })?;
             ObjectWriter { state, request: &request, author: &author }.apply(change)
         }
         Command::RetireLabels(author, labels) => state.retire_labels(&author, labels),
@@ -129,6 +135,7 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
             let sets = matches!(change, PinChange::Set { .. } | PinChange::SetKeepingOld { .. });
             let author =
                 state.author_with_role(author, if sets { ClientRole::Officer } else { ClientRole::User })?;
+            state.check_scope(&author, |_| !sets)?;
             state.change_pin(index, author.who, (author.partition, role), change)
         }
         Command::AddClient { name, tls, host_config } => state.add_client(name, tls, host_config),

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use imbl::OrdMap;
 use keyraft_core::codec::{self, CodecError};
 use keyraft_core::domain::{
-    ConflictReport, ConflictingObject, HistoryDigest, LeaveReason, LogIndex, MemberId, ObjectDifference,
-    ObjectId, Permission, Position, Principal, Role,
+    ConflictReport, ConflictingObject, GrantScope, HistoryDigest, LeaveReason, LogIndex, MemberId,
+    ObjectDifference, ObjectId, Permission, Position, Principal, Role,
 };
 use keyraft_core::hash::sha256;
 use keyraft_core::limits::{CONFLICT_ROWS_MAX, HISTORY_DIGESTS_MAX, HISTORY_MARKS_MAX};
@@ -309,8 +309,10 @@ impl State {
         for (id, partition) in group.partitions.iter() {
             let Ok((own_id, _)) = self.partitions.named(&partition.name) else { continue };
             for client in &clients {
-                let role =
-                    group.role_in(client, id).filter(|role| Some(*role) > self.role_in(client, own_id));
+                let (ours, theirs) = (self.scope_of(client, own_id), group.scope_of(client, id));
+                let role = group.role_in(client, id).filter(|role| {
+                    Some(*role) > self.role_in(client, own_id) || GrantScope::widens(ours, theirs)
+                });
                 found
                     .extend(role.map(|role| Permission::Grant(client.clone(), partition.name.clone(), role)));
             }

@@ -62,6 +62,7 @@ pub use objects::erasure::Erasure;
 pub use objects::quotas::{QuotaExceeded, Quotas};
 pub use partitions::grants::Grants;
 pub use partitions::partition_rejection::PartitionRejection;
+pub use partitions::scopes::ScopedGrant;
 pub use partitions::{Partition, Partitions, Placement};
 pub use smk::lock::{Lock, ReportedToken};
 pub use smk::lock_change::{AnswerId, Ceremony, LockChange, LockRejection, TaggedSmk};
@@ -217,6 +218,7 @@ pub struct State {
     pending: OrdSet<RequestId>,
     object_ids: objects::ids::ObjectIds,
     partitions: partitions::Partitions,
+    scopes: partitions::scopes::Scopes,
     quotas: Quotas,
     deleted: objects::deleted::Deleted,
     tombstones: objects::tombstones::Tombstones,

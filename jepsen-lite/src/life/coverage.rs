@@ -283,6 +283,7 @@ fn of_management_change(change: &ManagementChange) -> Coverage {
             | P::Set(_)
             | P::Delete
             | P::Grant(..)
+            | P::GrantScope(..)
             | P::Revoke(_)
             | P::Move(..)
             | P::Protect(_)

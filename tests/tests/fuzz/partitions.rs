@@ -44,7 +44,7 @@ fn certificate() -> ClientCertificate {
 
 fn new_client() -> NewClient {
     let (role, login, keys) = (ClientRole::Officer, LoginMethod::Certificate, KeyDefaults::Readable);
-    NewClient { partition: Some(name()), role, host_config: None, login, keys }
+    NewClient { partition: Some(name()), role, host_config: None, login, keys, scope: None }
 }
 
 fn management_changes() -> impl Iterator<Item = ManagementChange> {
@@ -188,6 +188,7 @@ pub fn answers() -> Vec<Answer> {
         deleted: 1,
         grants: vec![(client(), ClientRole::User)],
         oldest_grant_of: vec![client()],
+        scopes: [].into(),
     };
     let granted = GrantedPartition { id: CA, name: name(), role: ClientRole::User, token: Some(slot_info()) };
     let deleted = DeletedObject {

@@ -48,6 +48,8 @@ pub enum Feature {
     OpenItems,
     /// Values have transactions, ranges, leases and locks, and keep their earlier contents.
     Transactions,
+    /// A grant can name keys, rings, values and operations.
+    Scopes,
 }
 
 impl Feature {
@@ -62,7 +64,7 @@ impl Feature {
             Self::SuspendedOperators | Self::ProtectedRestrictions | Self::KmipSearches => 9,
             Self::FormerAuditLogs => 9,
             Self::ClientOrigins => 9,
-            Self::ObjectSearches => 9,
+            Self::ObjectSearches | Self::Scopes => 9,
             Self::OpenItems | Self::Transactions => 9,
         })
     }
@@ -116,7 +118,6 @@ released_variants! {
     CeremonyPurpose: Deliver | Lock | Rotate | Copy;
     CertificateUse: Module | Both | Kmip;
     Certification: AddClient | ReplaceClient | ReplaceOperator | AddOperator;
-    ClientChange: Add | Renew | SetKeys | Connected;
     ClientRole: User | Officer;
     Curve: P256 | P384 | P521 | Secp256k1 | BrainpoolP256r1 | BrainpoolP384r1 | BrainpoolP512r1;
     DirectChanges: Undo | Adopt;
@@ -140,14 +141,14 @@ released_variants! {
     ObjectClass: Data | Certificate | PublicKey | PrivateKey | SecretKey;
     OperatorRole: Full | ReadOnly | BackupOnly;
     OperatorScope: Group | Partitions;
-    PartitionChange: Create | Set | Delete | Grant | Revoke | Move | Protect | Unprotect | Purge | RefuseUnlocked
-        | RecordUses;
     RecordedScope: Partition | Keys;
     Residency: Token | Session | OnDemand;
     Resource: Objects | Bytes | Connections | Calls;
     Role: User | SecurityOfficer;
     RotationReason: Requested | Scheduled | MemberRemoved | NewToken;
     RuleScope: Group | Partition;
+    ScopeKind: Key | Ring | Values;
+    ScopeOperation: Encrypt | Decrypt | Sign | Verify | Wrap | Unwrap | Derive | Extract | Manage | Read | Write;
     Server: Member | Address;
     ServiceMode: Balanced | ActivePassive | Distributed;
     ServingRole: Active | Standby;
@@ -174,16 +175,34 @@ impl ManagementChange {
             | Self::SetQuotas { .. }
             | Self::ResetQuotas(_)
             | Self::ForgetMember(_)
-            | Self::Partition(..)
             | Self::Certify(..)
             | Self::RevokeOldKeys(_)
             | Self::SetOperatorScope(..)
-            | Self::SetApprovalRule(..)
-            | Self::Client(..) => Feature::Base,
+            | Self::SetApprovalRule(..) => Feature::Base,
+            Self::Partition(_, change) => change.feature(),
+            Self::Client(_, ClientChange::Add(_, new)) => new.feature(),
+            Self::Client(
+                _,
+                ClientChange::Renew(..) | ClientChange::SetKeys(_) | ClientChange::Connected(_),
+            ) => Feature::Base,
             Self::DeclareMachine(..) => Feature::Finality,
             Self::SetMachine(..) => Feature::ClientOrigins,
             Self::ResumeClients(_) => Feature::SuspendedClients,
             Self::SuspendOperator(_) | Self::ResumeOperator(_) => Feature::SuspendedOperators,
+        }
+    }
+}
+
+impl PartitionChange {
+    /// What a group needs for it.
+    pub fn feature(&self) -> Feature {
+        use PartitionChange as P;
+        match self {
+            P::Create(_) | P::Set(_) | P::Delete | P::Grant(..) | P::Revoke(_) | P::Move(..) => Feature::Base,
+            P::Protect(_) | P::Unprotect(_) | P::Purge(_) | P::RefuseUnlocked(_) | P::RecordUses(..) => {
+                Feature::Base
+            }
+            P::GrantScope(..) => Feature::Scopes,
         }
     }
 }
@@ -193,10 +212,10 @@ impl GuardedAction {
     pub fn feature(&self) -> Feature {
         use GuardedAction::*;
         match self {
-            Delete(..) | ForceDelete(..) | Modify(..) | Use(..) | Copy(..) | SetPin(..) | Partition(..) => {
-                Feature::Base
-            }
-            AddClient(..) | ReplaceClient(..) | LoginByCertificate(_) | ReadableKeys(_) => Feature::Base,
+            Delete(..) | ForceDelete(..) | Modify(..) | Use(..) | Copy(..) | SetPin(..) => Feature::Base,
+            Partition(_, change) => change.feature(),
+            AddClient(_, _, new) => new.feature(),
+            ReplaceClient(..) | LoginByCertificate(_) | ReadableKeys(_) => Feature::Base,
             AddOperator(..) | ReplaceOperator(..) | SetOperatorScope(..) | RemoveOperator(_) => Feature::Base,
             Invite(..) | RemoveMember(_) | AcceptTokens(_) | SetOption(_) | SetRule(..) => Feature::Base,
             SetRecoveryKeys(_) => Feature::Base,

@@ -27,7 +27,7 @@ pub enum Revocation {
     /// A partition was deleted.
     #[display("the deletion of the partition '{_0}'")]
     Partition(Name),
-    /// A client has lost its role in a partition, or has a lower one.
+    /// A client has lost its role in a partition, or has a lower one or a narrower scope.
     #[display("the end of a role of {_0} in the partition '{_1}'")]
     Role(Principal, Name),
     /// A client was removed.

@@ -80,6 +80,7 @@ pub use options::{
 };
 pub use partition::{ClientRole, PartitionChange, PartitionId, PartitionSettings};
 pub use places::{Place, Places};
+pub use scope::{GrantScope, ScopeKind, ScopeOperation};
 pub use smk::{
     CeremonyId, CeremonyPurpose, LockedSmk, LockedSmkId, Receiver, Recipient, RotationInterval,
     RotationReason, TokenReport, WayOut, accept_command, list_ways_out,

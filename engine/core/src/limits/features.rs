@@ -209,6 +209,10 @@ pub const OLD_CLIENT_KEYS_MAX: usize = 8;
 pub const CLIENT_SUBJECT_MAX_BYTES: usize = 1024;
 /// Users of sockets whose grants were changed.
 pub const GRANTED_USERS_MAX: usize = 4096;
+/// The keys, rings and prefixes that one grant names.
+pub const SCOPE_ENTRIES_MAX: usize = 64;
+/// The scopes of all grants together, bytes. They are listed in one answer.
+pub const SCOPES_MAX_BYTES: usize = 1024 * 1024;
 /// Objects that one change moves, protects or purges.
 pub const OBJECTS_PER_PARTITION_CHANGE_MAX: usize = 1024;
 /// How long deleted objects are kept unless an operator sets another time, seconds: a week.

@@ -5,7 +5,7 @@
 use crate::declaration::modification;
 use crate::{AuditDetails, RequestInfo};
 use keyraft_core::domain::{
-    Certification, ClientChange, GuardedAction, HostConfig, HostConfigEdit, HostSettingsUpdate,
+    Certification, ClientChange, GrantScope, GuardedAction, HostConfig, HostConfigEdit, HostSettingsUpdate,
     ManagementChange, NewClient, OperatorRole, OperatorScope, PartitionChange, Resource, RuleScope,
     UNLIMITED,
 };
@@ -131,7 +131,7 @@ impl AuditDetails {
 
     pub(super) fn new_client(
         self,
-        NewClient { partition, role, host_config, login, keys }: &NewClient,
+        NewClient { partition, role, host_config, login, keys, scope }: &NewClient,
     ) -> Self {
         self.with_some("to_partition", partition)
             .with("own_partition", partition.is_none())
@@ -139,6 +139,7 @@ impl AuditDetails {
             .with_some("host_config", host_config)
             .with("login", login)
             .with("keys", keys)
+            .with_some("allow", scope)
     }
 
     fn partition(self, change: &PartitionChange) -> Self {
@@ -148,6 +149,10 @@ impl AuditDetails {
                 self.with_some("keep_deleted_seconds", settings.keep_deleted_seconds).quotas(&settings.quotas)
             }
             P::Grant(client, role) => self.with("principal", client).with("role", role),
+            P::GrantScope(client, role, scope) => {
+                let allow = scope.as_ref().map_or(GrantScope::ALL.into(), GrantScope::to_string);
+                self.with("principal", client).with("role", role).with("allow", allow)
+            }
             P::Revoke(client) => self.with("principal", client),
             P::Move(_, to) => self.with("to_partition", to),
             P::RefuseUnlocked(refuses) => {

@@ -92,7 +92,8 @@ requests! {
         /// Adds a client, or renews its certificate, once for each id. The answer is Certified.
         Enroll(id: Change, enrollment: Enrollment) => {
             let Enrollment { name, purpose, .. } = enrollment;
-            let enroll = write(Base)
+            let feature = if let EnrollmentPurpose::Add(new) = purpose { new.feature() } else { Base };
+            let enroll = write(feature)
                 .with_id(*id)
                 .issuing_client_key(true)
                 .guarded_as(Guarded::Enrollment(enrollment))

@@ -4,9 +4,9 @@
 //!
 //! A new field needs the next number among the `optional` ones below, and no feature level.
 
-use crate::{ApiError, Delivery, FailureKind, GroupStatus, MemberHealthReport, MemberStatus};
+use crate::{ApiError, Delivery, FailureKind, GroupStatus, MemberHealthReport, MemberStatus, PartitionRow};
 use keyraft_core::codec::numbered::{Numbered, is_default};
-use keyraft_core::domain::{GroupId, MemberId};
+use keyraft_core::domain::{GroupId, MemberId, PartitionId};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -63,7 +63,7 @@ const NO_MEMBER: MemberId = MemberId(u64::MAX);
 
 growable! {
     ApiError { 1 => kind, 2 => message }
-    optional { 3 => caveat, 4 => lacks_usage, 5 => approval, 6 => tombstone, 7 => lacking }
+    optional { 3 => caveat, 4 => lacks_usage, 5 => approval, 6 => tombstone, 7 => lacking, 8 => is_outside_scope }
     tag FailureKind::NotPrimary { primary: Some(NO_MEMBER) }
 }
 
@@ -95,6 +95,16 @@ growable! {
     optional { 13 => cannot_hold_keys, 14 => join_secret, 15 => full_disk, 16 => postponed_erasure,
         17 => is_starting, 18 => is_refused, 19 => deployment, 20 => callers }
     tag Some(String::new())
+}
+
+// Release 0.3.0 knows only the released form of this one, so `Codec` keeps a scope from it.
+growable! {
+    PartitionRow {
+        1 => id, 2 => name, 3 => label, 4 => serial, 5 => user_pin, 6 => so_pin, 7 => usage, 8 => quotas,
+        9 => keep_deleted_seconds, 10 => deleted, 11 => grants, 12 => oldest_grant_of
+    }
+    optional { 13 => scopes }
+    tag PartitionId(u32::MAX)
 }
 
 growable! {

@@ -233,6 +233,7 @@ impl Objects {
             Command::CompareFailed { request, object, version: name.version }
         } else {
             let claim = Claim { record: &content.record, origin: Origin::Changed(&before) };
+            permit.check_claim(claim)?;
             if claim.takes(A::LABEL) || claim.takes(A::ID) {
                 self.cx
                     .run_until(swap.until, Box::pin(self.names.check(&content, claim.origin, permit)))
@@ -270,7 +271,7 @@ impl Objects {
             Some(condition) => {
                 Box::pin(self.names.propose_if(&condition, permit, &request, Ok(command), swap.until)).await?
             }
-            None => self.cx.propose(command).await?,
+            None => self.cx.propose_for(permit, command).await?,
         };
         match result {
             CommandResult::Request(RequestState::Created(none)) if none.is_empty() => {

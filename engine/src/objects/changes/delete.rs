@@ -71,7 +71,7 @@ impl Objects {
         failpoints::point("delete.checked").await;
         let state = match self.cx.repeated(&request)? {
             Some(state) => state,
-            None => match self.cx.propose(remove).await? {
+            None => match self.cx.propose_for(permit, remove).await? {
                 CommandResult::Request(state) => state,
                 CommandResult::Rejected(rejection) => return Err(rejection_failure(&rejection)),
                 other => return Err(unexpected(&other)),

@@ -80,7 +80,8 @@ impl Creation {
         }
         let seal = |mut content: EnvelopeContent| {
             let unique = new_session_name(permit.partition())?.recorded_if(is_recorded);
-            set_storage_attributes(&mut content.record, false, data_encoding::HEXLOWER.encode(&unique.0));
+            let id = permit.marked_id(data_encoding::HEXLOWER.encode(&unique.0));
+            set_storage_attributes(&mut content.record, false, id);
             let record = visible_to_creator(&content.record);
             Ok(CreatedObject {
                 key: self.session_objects.seal(unique, generation, content)?,
@@ -340,7 +341,7 @@ impl Creation {
                 (Some(condition), put) => {
                     Box::pin(self.names.propose_if(condition, to.permit, &context, put, until)).await?
                 }
-                (None, Ok(put)) => self.cx.propose(put).await?,
+                (None, Ok(put)) => self.cx.propose_for(to.permit, put).await?,
                 // An earlier attempt of this request may have created the key that has the name.
                 (None, Err(refusal)) => CommandResult::Request(self.cx.repeated(&context)?.ok_or(refusal)?),
             };

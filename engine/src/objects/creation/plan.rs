@@ -81,7 +81,9 @@ impl Planner {
                     self.lookup.open_object(permit, unwrapping, CKR_UNWRAPPING_KEY_HANDLE_INVALID).await?;
                 let record = &by.content.record;
                 may_unwrap(record, mechanism.number, permit)?;
-                let plan = self.plan_unwrapped_key(record, template, permit)?;
+                let template =
+                    template::with_required(template, permit.demands_of_unwrapping(record).as_ref())?;
+                let plan = self.plan_unwrapped_key(record, &template, permit)?;
                 check_trusted(&plan.attributes, permit)?;
                 mechanisms::check_unwrap(record.algorithm, mechanism, wrapped)?;
                 ObjectSource::Unwrapped {

@@ -207,19 +207,25 @@ impl Values {
                 ValueAnswer::Value(self.get(partition, name, *consistency).await?)
             }
             ValueCall::Versions { name, version, consistency } => {
-                ValueAnswer::Versions(self.versions(partition, name, *version, *consistency).await?)
+                ValueAnswer::Versions(self.versions(permit, name, *version, *consistency).await?)
             }
             &ValueCall::List { ref prefix, ref after, with_data, consistency } => {
                 let (names, after) = (&NameRange::Prefix(prefix.clone()), after.as_ref());
-                self.list(partition, &Listing { names, after, limit: u32::MAX, with_data, consistency })
-                    .await?
+                self.list(
+                    partition,
+                    &Listing { names, after, limit: u32::MAX, with_data, consistency, permit },
+                )
+                .await?
             }
             &ValueCall::Range { ref names, ref after, limit, with_data, consistency } => {
-                self.list(partition, &Listing { names, after: after.as_ref(), limit, with_data, consistency })
-                    .await?
+                self.list(
+                    partition,
+                    &Listing { names, after: after.as_ref(), limit, with_data, consistency, permit },
+                )
+                .await?
             }
             ValueCall::Changes { prefix, after, .. } => {
-                self.wait_for_changes(partition, prefix, after.clone(), wait).await?
+                self.wait_for_changes(permit, prefix, after.clone(), wait).await?
             }
             ValueCall::AwaitLock { name, token, .. } => {
                 ValueAnswer::Turn(self.wait_for_lock(partition, (name, *token), wait).await?)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use keyraft_core::domain::{AttributeRecord, AttributeType as A, Expiry, Feature, LogIndex, PartitionId};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
+use keyraft_policy::Permit;
 use keyraft_policy::names::value_name;
 use keyraft_protocol::{
     ApiError, ApiResult, Consistency, FailureKind, ListedValue, NameRange, Position, SecretBytes, Value,
@@ -24,6 +25,7 @@ pub(super) struct Listing<'a> {
     pub limit: u32,
     pub with_data: bool,
     pub consistency: Consistency,
+    pub permit: &'a Permit<'a>,
 }
 
 /// The values of a page, and whether further ones follow.
@@ -33,7 +35,8 @@ impl Listing<'_> {
     /// The page as it was after an entry. None if this member does not know that any more.
     fn rows_at(&self, view: &View, state: &State, partition: PartitionId, index: LogIndex) -> Option<Rows> {
         let after = self.after.and_then(|at| at.name.as_deref());
-        let is_wanted = |name: &str| self.names.contains(name) && Some(name) > after;
+        let is_wanted =
+            |name: &str| self.names.contains(name) && Some(name) > after && self.permit.reads_value(name);
         let undone = match view.history.undone(partition, index, is_wanted) {
             Some(undone) => undone,
             // Without the history, the state can still show that no value has left. A newer one is noticed below.
@@ -42,7 +45,9 @@ impl Listing<'_> {
         };
         let mut earlier = undone.iter().filter_map(|(name, value)| Some((*name, (*value)?))).peekable();
         let present = view.index.values(partition, self.names, after);
-        let mut present = present.filter(|(name, _)| !undone.contains_key(name)).peekable();
+        let mut present = present
+            .filter(|(name, _)| !undone.contains_key(name) && self.permit.reads_value(name))
+            .peekable();
         let merged = std::iter::from_fn(|| {
             let is_first =
                 |(name, _): &(&Arc<str>, &Holder)| present.peek().is_none_or(|(other, _)| name < other);
@@ -108,12 +113,12 @@ impl Values {
     /// All versions without their contents, or the `wanted` one with it.
     pub(super) async fn versions(
         &self,
-        partition: PartitionId,
+        permit: &Permit<'_>,
         name: &str,
         wanted: Option<u32>,
         consistency: Consistency,
     ) -> ApiResult<Vec<ValueVersion>> {
-        let Some((holder, live)) = self.find(partition, name, consistency).await? else {
+        let Some((holder, live)) = self.find(permit.partition(), name, consistency).await? else {
             return Ok(Vec::new());
         };
         let (state, object) = (&live.state, holder.id());
@@ -127,8 +132,8 @@ impl Values {
             }
             let record = earlier
                 .map_or_else(|| self.record_of(state, &holder), |row| self.keyring.record(row.content))?;
-            // The module can turn another data object into a value.
-            if value_name(&record).is_some() {
+            // The module can turn another data object into a value, and rename one.
+            if value_name(&record).is_some_and(|name| permit.reads_value(name)) {
                 let bytes = u32::try_from(record.bytes(A::VALUE).len()).unwrap_or(u32::MAX);
                 let (revision, replaced) = (state.revisions().at(written), earlier.map(|row| row.replaced));
                 let details = match earlier {

@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use keyraft_core::domain::{LogIndex, PartitionId};
+use keyraft_core::domain::LogIndex;
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
+use keyraft_policy::Permit;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ChangePage, ClientRequest, Consistency, FailureKind, NameRange, Position,
     SlotAnswer, SlotCall, SlotRequest, ValueAnswer, ValueCall, ValueChange,
@@ -34,10 +35,11 @@ pub(super) struct Wait {
 /// A page of the changes after a position, and the entry of the change that follows it. None if some may be missing.
 fn events_after(
     (view, state): (&View, &State),
-    partition: PartitionId,
+    permit: &Permit<'_>,
     prefix: &str,
     (index, name): (LogIndex, Option<&str>),
 ) -> Option<(Vec<Event>, Option<LogIndex>)> {
+    let partition = permit.partition();
     let name = if mutant::is_on(Mutant::RepeatWatchedChange) { Some("") } else { name };
     let Some(events) = view.history.after(partition, index, name) else {
         // Without the history, the state can still show that only other names were written.
@@ -48,8 +50,8 @@ fn events_after(
     };
     let bytes =
         |event: &Event| event.name.len() + event.value.as_ref().map_or(0, |value| value.bytes as usize);
-    let (events, following) =
-        page(events.filter(|event| event.name.starts_with(prefix)).cloned(), usize::MAX, bytes);
+    let events = events.filter(|event| event.name.starts_with(prefix) && permit.reads_value(&event.name));
+    let (events, following) = page(events.cloned(), usize::MAX, bytes);
     Some((events, following.map(|event| event.index)))
 }
 
@@ -57,14 +59,14 @@ impl Values {
     /// The changes that this member knows. If there are none, it waits for one.
     pub(super) async fn wait_for_changes(
         &self,
-        partition: PartitionId,
+        permit: &Permit<'_>,
         prefix: &str,
         mut after: Option<Position>,
         wait: Duration,
     ) -> ApiResult<ValueAnswer> {
         let (mut wait, asked) = (self.begin_wait(wait).await?, after.clone());
         loop {
-            match self.changes_after(partition, prefix, after.as_ref()).await? {
+            match self.changes_after(permit, prefix, after.as_ref()).await? {
                 ValueAnswer::Changes(page)
                     if page.changes.is_empty() && self.wait_for_entry(&mut wait).await? =>
                 {
@@ -116,19 +118,19 @@ impl Values {
 
     async fn changes_after(
         &self,
-        partition: PartitionId,
+        permit: &Permit<'_>,
         prefix: &str,
         after: Option<&Position>,
     ) -> ApiResult<ValueAnswer> {
         let (found, live) = self
-            .read_view(partition, |view, live| {
+            .read_view(permit.partition(), |view, live| {
                 let state = &live.state;
                 let found = after.map_or(Ok(Default::default()), |Position { revision, name }| {
                     // No group has revision 0, and it precedes those of all.
                     match state.revisions().index_of(*revision).or((revision.0 == 0).then_some(LogIndex(0))) {
                         Some(index) if index <= state.applied() => {
                             let events =
-                                events_after((view, state), partition, prefix, (index, name.as_deref()));
+                                events_after((view, state), permit, prefix, (index, name.as_deref()));
                             events.ok_or(ValueAnswer::TooOld(*revision))
                         }
                         _ => Err(ValueAnswer::Foreign(*revision)),

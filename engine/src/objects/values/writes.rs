@@ -153,7 +153,7 @@ impl Values {
                 let applied = self.cx.state.read(|state| state.revisions().at(state.applied()));
                 return Ok(ValueOutcome::Changed { revision: Revision(applied.0 + 1), object });
             }
-            match self.cx.propose(command).await? {
+            match self.cx.propose_for(write.permit, command).await? {
                 CommandResult::Rejected(
                     Rejection::NameChanged
                     | Rejection::Superseded(_)

@@ -187,12 +187,15 @@ impl State {
         tls: Fingerprint,
         new: NewClient,
     ) -> Result<(), Rejection> {
-        let partition = new.partition.as_ref().unwrap_or(name);
+        let (partition, client) = (new.partition.as_ref().unwrap_or(name), Principal::of_application(name));
         if self.applications.contains(name) {
             // A repeated command succeeds, but must not undo a later `client set`.
             if self.clients.key_defaults(name) != Some(new.keys)
-                || self.access.login_method(&Principal::of_application(name)) != new.login
-                || self.partitions.named(partition).is_err()
+                || self.access.login_method(&client) != new.login
+                || !self
+                    .partitions
+                    .named(partition)
+                    .is_ok_and(|(id, _)| self.scope_of(&client, id) == new.scope.as_ref())
             {
                 return Err(Rejection::ClientExists(name.clone()));
             }
@@ -208,6 +211,7 @@ impl State {
         }
         let (partition, _) = self.partitions.named(partition)?;
         self.add_granted_client(index, name.clone(), tls, (partition, new.role), new.host_config)?;
+        self.grant_scope(index, client, (partition, new.role), new.scope)?;
         self.clients.details_mut(name).keys = Some(new.keys);
         self.set_login_method(name.clone(), new.login)
     }

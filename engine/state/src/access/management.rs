@@ -66,6 +66,7 @@ impl State {
         self.access.certificate_logins.remove(&client);
         self.quotas.reset(Some(&client));
         self.partitions.grants.forget_client(&client);
+        self.scopes.forget_client(&client);
         self.forget_admission(&client);
         self.clients.old_keys.remove(&name);
         self.forget_suspended_client(&name);

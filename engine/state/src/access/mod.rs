@@ -74,7 +74,8 @@ impl Access {
 pub(crate) struct Admissions(#[serde(deserialize_with = "shared::map")] OrdMap<Principal, LogIndex>);
 
 impl State {
-    /// The entry since which a caller has had access to a partition without a break. 0 if it has always had it.
+    /// The entry since which a caller has had access to a partition, and to all values that it reads there, without a break.
+    /// 0 if it has always had it.
     pub fn access_since(&self, who: &Principal, partition: PartitionId) -> LogIndex {
         self.admissions
             .0
@@ -82,6 +83,7 @@ impl State {
             .copied()
             .unwrap_or_default()
             .max(self.partitions.grants().since(who, partition))
+            .max(self.scoped_grant(who, partition).map_or(LogIndex(0), |grant| grant.reads_since))
     }
 
     pub(crate) fn record_admission(&mut self, who: Principal) {

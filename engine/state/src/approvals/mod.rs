@@ -228,7 +228,7 @@ impl State {
             }
             A::Copy(..) => require(&|object| self.object(object).is_some()),
             A::Partition(name, change) => {
-                if let PartitionChange::Grant(client, _) = &change
+                if let PartitionChange::Grant(client, _) | PartitionChange::GrantScope(client, ..) = &change
                     && let Some(client) = client.application()
                     && let Some((key, new)) = self.requested_client(&client)
                 {

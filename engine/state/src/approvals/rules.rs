@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use keyraft_core::domain::{
-    ApprovalRule, ApprovalRules, Certification, Feature, Fingerprint, GuardedAction, GuardedAction as A,
-    KeyDefaults, Name, ObjectClass, ObjectId, OperatorRole, PartitionChange, PartitionId, Principal,
-    RuleScope,
+    ApprovalRule, ApprovalRules, Certification, Feature, Fingerprint, GrantScope, GuardedAction,
+    GuardedAction as A, KeyDefaults, Name, ObjectClass, ObjectId, OperatorRole, PartitionChange, PartitionId,
+    Principal, RuleScope,
 };
 use keyraft_core::limits;
 
@@ -171,6 +171,10 @@ impl State {
             A::Partition(name, change) => {
                 self.partitions.named(name).is_ok_and(|(id, partition)| match change {
                     PartitionChange::Grant(client, role) => self.role_in(client, id) >= Some(*role),
+                    PartitionChange::GrantScope(client, role, scope) => {
+                        self.role_in(client, id) >= Some(*role)
+                            && !GrantScope::widens(self.scope_of(client, id), scope.as_ref())
+                    }
                     PartitionChange::Set(settings) => {
                         settings.keep_deleted_seconds >= Some(partition.keep_deleted_seconds)
                     }

@@ -12,8 +12,8 @@
 
 use crate::{Applied, Authorship, Command, Effects, ObjectChange, PinChange, Rejection, State, SyncState};
 use keyraft_core::domain::{
-    AbsentMachine, Feature, Fingerprint, JoinSecretCheck, LogIndex, MachineState, ManagementChange, MemberId,
-    MemberInfo, Name, PartitionChange, PartitionId, Principal, Revocation, Role,
+    AbsentMachine, Feature, Fingerprint, GrantScope, JoinSecretCheck, LogIndex, MachineState,
+    ManagementChange, MemberId, MemberInfo, Name, PartitionChange, PartitionId, Principal, Revocation, Role,
 };
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
@@ -149,6 +149,11 @@ impl State {
         let changes_anything = match change {
             ManagementChange::Partition(name, PartitionChange::Grant(client, role)) => {
                 self.role_in(client, self.partitions.named(name).ok()?.0) > Some(*role)
+            }
+            ManagementChange::Partition(name, PartitionChange::GrantScope(client, role, scope)) => {
+                let (id, _) = self.partitions.named(name).ok()?;
+                self.role_in(client, id)? > *role
+                    || GrantScope::widens(scope.as_ref(), self.scope_of(client, id))
             }
             ManagementChange::SetLogin { client, method } => {
                 self.access.login_method(&Principal::of_application(client)) != *method

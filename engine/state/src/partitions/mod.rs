@@ -10,6 +10,7 @@
 pub(crate) mod grants; // the roles of clients in partitions
 pub(crate) mod partition_rejection; // why a change in a partition is rejected
 pub(crate) mod recorded_uses; // whose uses the audit log records
+pub(crate) mod scopes; // what grants name
 
 use crate::released::Rule;
 use crate::{Author, Grants, NewObject, PartitionRejection, Phase, Rejection, State, malformed};
@@ -303,12 +304,17 @@ impl State {
                 self.check_client(Some(&client))?;
                 self.partitions.grants.set(index, client, id, Some(role))
             }
+            PartitionChange::GrantScope(client, role, scope) => {
+                self.check_client(Some(&client))?;
+                self.grant_scope(index, client, (id, role), scope)
+            }
             PartitionChange::Revoke(_) if mutant::is_on(Mutant::IgnoreRevocation) => Ok(()),
             PartitionChange::Revoke(client) => {
                 self.check_client(Some(&client))?;
                 if self.role_in(&client, id).is_none() {
                     return Err(PartitionRejection::NoSuchGrant(client, name).into());
                 }
+                self.scopes.forget_grant(&client, id);
                 self.partitions.grants.set(index, client, id, None)
             }
             PartitionChange::Move(objects, to) => {
@@ -396,6 +402,7 @@ impl State {
         self.revisions.forget_partition(id);
         self.tombstones.forget_partition(id);
         self.partitions.grants.forget_partition(id);
+        self.scopes.forget_partition(id);
         Ok(())
     }
 

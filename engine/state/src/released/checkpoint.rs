@@ -33,6 +33,7 @@ struct NewerParts {
     erasure: Erasure,
     key_uses: std::sync::Arc<crate::smk::key_uses::KeyUses>,
     tombstones: Tombstones,
+    scopes: crate::partitions::scopes::Scopes,
     retirements: crate::retirements::Retirements,
     origins: crate::access::origins::Origins,
     revisions: Revisions,
@@ -48,7 +49,8 @@ keyraft_core::numbered_fields!(stored NewerParts {} optional {
     1 => history, 2 => erasure, 3 => revisions, 4 => is_marked_formed, 5 => approvals,
     6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits,
     10 => finality, 11 => deleted, 12 => retirements, 13 => suspension, 14 => former_members,
-    15 => admissions, 16 => key_uses, 17 => suspended_operators, 18 => origins, 19 => leases, 20 => earlier
+    15 => admissions, 16 => key_uses, 17 => suspended_operators, 18 => origins, 19 => leases, 20 => earlier,
+    25 => scopes
 });
 
 impl NewerParts {
@@ -65,6 +67,7 @@ impl NewerParts {
             erasure: state.erasure.clone(),
             key_uses: state.key_uses.clone(),
             tombstones: state.tombstones.clone(),
+            scopes: state.scopes.clone(),
             retirements: state.retirements.clone(),
             origins: state.origins.clone(),
             revisions: state.revisions.clone(),
@@ -91,6 +94,7 @@ impl NewerParts {
             erasure: state.erasure,
             key_uses: state.key_uses,
             tombstones: state.tombstones,
+            scopes: state.scopes,
             retirements: state.retirements,
             origins: state.origins,
             revisions: state.revisions,
@@ -136,7 +140,7 @@ released_parts! {
         applied, group, options, members: Members(members), next_member, invites, fence, vacancies, objects, pending,
         object_ids: ObjectIds { next: next_object, reserved },
         requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,
-        approvals: _, operator_limits: _, tombstones: _, finality: _, key_uses: _,
+        approvals: _, operator_limits: _, tombstones: _, scopes: _, finality: _, key_uses: _,
         access: Access {
             changed, host_configs, bindings, certificate_logins, operators, read_only_operators, weights, addresses
         },

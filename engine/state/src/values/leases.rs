@@ -207,9 +207,15 @@ impl State {
 
     /// True for its owner, and for an operator in its partition.
     pub fn may_end_lease(&self, author: &Author, id: ValueLeaseId) -> bool {
-        self.leases.get(id).is_some_and(|ValueLease { owner, .. }| {
-            owner.partition == author.partition && (owner.who == author.who || author.who.is_operator())
+        self.leases.get(id).is_some_and(|row| {
+            self.owns_lease(author, row)
+                || row.owner.partition == author.partition && author.who.is_operator()
         })
+    }
+
+    /// A lease from before a narrowing may have values that its client can no longer write.
+    fn owns_lease(&self, author: &Author, lease: &ValueLease) -> bool {
+        lease.owner == *author && !self.is_narrowed_after(author, lease.renewed)
     }
 
     /// The values for which an operator needs approval to end their lease. That of an operator's lock needs none, because
@@ -229,7 +235,7 @@ impl State {
     }
 
     pub(super) fn may_put_with(&self, author: &Author, id: ValueLeaseId) -> bool {
-        self.leases.get(id).is_some_and(|row| row.owner == *author && !row.is_lifetime)
+        self.leases.get(id).is_some_and(|row| self.owns_lease(author, row) && !row.is_lifetime)
     }
 
     fn grant_lease(&mut self, author: &Author, id: ValueLeaseId, life_ms: u64) -> Result<(), Rejection> {
@@ -250,7 +256,7 @@ impl State {
     }
 
     pub(crate) fn renew_lease(&mut self, author: &Author, id: ValueLeaseId) -> Effects {
-        let outcome = match self.leases.get(id).filter(|row| row.owner == *author).cloned() {
+        let outcome = match self.leases.get(id).filter(|row| self.owns_lease(author, row)).cloned() {
             Some(_) if mutant::is_on(Mutant::IgnoreRenewal) => ValueOutcome::Leased(id),
             Some(row) => {
                 self.leases.insert(id, ValueLease { renewed: self.applied, began_ms: None, ..row });

@@ -38,7 +38,8 @@ pub(crate) fn check_mechanism(
     SupportedMechanism::check(mechanism, function)?;
     // A token may be stricter than the table, and omit a mechanism that is approved for legacy use.
     if !profile.fips
-        || fips::is_approved_use(mechanism, function, data) && profile.lists(mechanism.number, function)
+        || fips::is_approved_use(mechanism, function, data)
+            && profile.lists(Mechanism::standard_number(mechanism.number), function)
     {
         return Ok(());
     }

@@ -45,6 +45,10 @@ impl TokenInner {
             return Err(TokenError::TooLong(data.len()));
         }
         self.check_operation(kind, mechanism, data)?;
+        if let Some((iv, gcm)) = self.with_random_iv(session, mechanism)? {
+            let ciphertext = self.operate(session, key, kind, &gcm, data, pace)?;
+            return Ok([iv.as_slice(), &ciphertext].concat().into());
+        }
         let widened = with_wide_counter(kind, mechanism, data).filter(|_| self.state.profile.is_embedded());
         let mechanism = widened.as_ref().unwrap_or(mechanism);
         let unlocked = private_operation(kind).filter(|_| pace > Pace::Quick && self.copies_key_at_begin());
@@ -76,15 +80,27 @@ impl TokenInner {
         })
     }
 
+    /// A random IV and the ordinary GCM with it, if the caller leaves the IV to a token that generates none.
+    pub fn with_random_iv(
+        &self,
+        session: &Session,
+        mechanism: &Mechanism,
+    ) -> Result<Option<(Vec<u8>, Mechanism)>> {
+        let Parameters::Gcm { iv, aad, tag_bits } = &mechanism.parameters else { return Ok(None) };
+        if mechanism.number != CKM_KEYRAFT_AES_GCM || self.state.profile.generates_ivs() {
+            return Ok(None);
+        }
+        let iv = self.random(session, iv.len())?.to_vec();
+        let parameters = Parameters::Gcm { iv: iv.clone(), aad: aad.clone(), tag_bits: *tag_bits };
+        Ok(Some((iv, Mechanism { number: CKM_AES_GCM, parameters })))
+    }
+
     /// Refuses what this token may not do, or would do wrongly.
     pub fn check_operation(&self, kind: &UseKind, mechanism: &Mechanism, data: &[u8]) -> Result<()> {
         check_mechanism(&self.state.profile, mechanism, kind.function(), data)?;
         match (mechanism.number, kind) {
             (CKM_AES_GCM, UseKind::Encrypt) if self.state.profile.generates_ivs() => {
                 return Err(TokenError::GeneratesIvs);
-            }
-            (CKM_KEYRAFT_AES_GCM, _) if !self.state.profile.generates_ivs() => {
-                return Err(MechanismError::NotSupported(mechanism.number).into());
             }
             (CKM_EDDSA, _) if self.state.profile.is_softhsm() && !is_plain_eddsa(mechanism) => {
                 let text =

@@ -71,7 +71,8 @@ impl Token {
                 CKR_SESSION_COUNT => TokenError::Busy(inner.streams.lock().len()),
                 _ => broken(fault),
             })?;
-            let mut raw = RawMechanism::new(&mechanism);
+            let random = inner.with_random_iv(&session, &mechanism)?;
+            let mut raw = RawMechanism::new(random.as_ref().map_or(&mechanism, |(_, gcm)| gcm));
             // Also for a decryption, so that another member gets it if this token refuses the parameter.
             let begun = inner.with_keys([&key], |[key]| Ok(session.begin_parts(&kind, &mut raw, key)?));
             let max_bytes = match kind {

@@ -435,6 +435,7 @@ fn purpose_of(add: &ClientAdd) -> EnrollmentPurpose {
         host_config: add.host_config.clone(),
         login,
         keys: add.keys.unwrap_or(keys),
+        scope: None,
     })
 }
 

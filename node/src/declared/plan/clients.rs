@@ -143,6 +143,7 @@ impl Planner<'_> {
             host_config: table.host_config.clone(),
             login,
             keys,
+            scope: None,
         };
         self.check_not_revoked(client)?;
         let request = match &client.own_key {
@@ -181,6 +182,7 @@ impl Planner<'_> {
                 host_config: row.host_config.clone(),
                 login: row.login,
                 keys,
+                scope: None,
             };
             let request = Request::AddClient { name: name.clone(), new, is_for_kmip: client.table.kmip };
             self.add(Verb::Change.of("client", name, "complete its folder"), request);

@@ -111,7 +111,7 @@ impl GuardedAction {
                 Self::AddClient(
                     name,
                     key,
-                    NewClient { partition: Some(partition), role, host_config, login, keys },
+                    NewClient { partition: Some(partition), role, host_config, login, keys, scope: None },
                 )
             }
             Certification::ReplaceClient { .. } => Self::ReplaceClient(name, key),
@@ -165,7 +165,7 @@ impl Certification {
 fn is_guarded(change: &PartitionChange) -> bool {
     use PartitionChange as P;
     match change {
-        P::Delete | P::Grant(..) | P::Move(..) | P::Unprotect(_) | P::Purge(_) => true,
+        P::Delete | P::Grant(..) | P::GrantScope(..) | P::Move(..) | P::Unprotect(_) | P::Purge(_) => true,
         P::Set(settings) => settings.keep_deleted_seconds.is_some(),
         P::RefuseUnlocked(refuses) => !refuses,
         P::RecordUses(_, is_on) => !is_on,

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::clock::UnixMillis;
 use crate::codec::{self, CodecError};
 use crate::domain::{
-    ClientId, ClusterEpoch, Fingerprint, GroupId, GroupOption, Name, NewClient, OPTIONS, Options,
+    ClientId, ClusterEpoch, Fingerprint, GrantScope, GroupId, GroupOption, Name, NewClient, OPTIONS, Options,
     PartitionChange, Principal, listed,
 };
 use crate::duration::format_seconds;
@@ -191,6 +191,11 @@ impl fmt::Display for GuardedAction {
                 PartitionChange::Grant(client, role) => {
                     write!(f, "give {client} the role {role} in the partition '{name}'")
                 }
+                PartitionChange::GrantScope(client, role, scope) => {
+                    write!(f, "give {client} the role {role} in the partition '{name}'")?;
+                    let clause = GrantScope::clause(scope.as_ref());
+                    f.write_str(if scope.is_some() { &clause } else { ", for all of it" })
+                }
                 PartitionChange::Move(_, to) => {
                     write!(f, "move {objects} from the partition '{name}' to '{to}'")
                 }
@@ -201,11 +206,12 @@ impl fmt::Display for GuardedAction {
                 }
                 _ => write!(f, "set {} for {objects} of the partition '{name}'", change.detail()),
             },
-            Self::AddClient(name, key, NewClient { partition, role, login, keys, .. }) => write!(
+            Self::AddClient(name, key, NewClient { partition, role, login, keys, scope, .. }) => write!(
                 f,
-                "add the client '{name}' as {role} of the partition '{}', with login by {login}, {keys} keys and the \
+                "add the client '{name}' as {role} of the partition '{}'{}, with login by {login}, {keys} keys and the \
                  TLS key {key}",
-                partition.as_ref().unwrap_or(name)
+                partition.as_ref().unwrap_or(name),
+                GrantScope::clause(scope.as_ref())
             ),
             Self::ReplaceClient(name, key) => write!(f, "give the client '{name}' the TLS key {key}"),
             Self::LoginByCertificate(name) => write!(f, "let the client '{name}' log in without a PIN"),

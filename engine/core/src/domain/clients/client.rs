@@ -8,8 +8,9 @@ use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::UnixMillis;
+use crate::compat::new_client::EncodedNewClient;
 use crate::domain::name::ApplicationName;
-use crate::domain::{ClientRole, Fingerprint, KeyAlgorithm, LogIndex, MemberId, Name};
+use crate::domain::{ClientRole, Fingerprint, GrantScope, KeyAlgorithm, LogIndex, MemberId, Name};
 use crate::limits;
 
 // What a group records about a client. The order of all variants is the log format.
@@ -83,6 +84,7 @@ impl ClientDetails {
 
 /// The settings of a new client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "EncodedNewClient", into = "EncodedNewClient")]
 pub struct NewClient {
     /// An existing partition. With None, one with the client's name is created.
     pub partition: Option<Name>,
@@ -94,6 +96,8 @@ pub struct NewClient {
     pub login: LoginMethod,
     /// The protection of its keys.
     pub keys: KeyDefaults,
+    /// What it may use of that partition. With None, all of it.
+    pub scope: Option<GrantScope>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

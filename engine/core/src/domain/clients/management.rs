@@ -133,9 +133,13 @@ impl ManagementChange {
             C::Partition(name, P::Purge(_)) => Revocation::Purge(name.clone()),
             C::Partition(name, P::Move(_, to)) if to != name => Revocation::Move(name.clone()),
             C::Partition(name, P::Delete) => Revocation::Partition(name.clone()),
-            C::Partition(name, P::Revoke(client) | P::Grant(client, ClientRole::User)) => {
-                Revocation::Role(client.clone(), name.clone())
-            }
+            C::Partition(
+                name,
+                P::Revoke(client)
+                | P::Grant(client, ClientRole::User)
+                | P::GrantScope(client, ClientRole::User, _)
+                | P::GrantScope(client, _, Some(_)),
+            ) => Revocation::Role(client.clone(), name.clone()),
             C::SetLogin { client, method: LoginMethod::Pin }
             | C::RevokeOldKeys(client)
             | C::Client(client, ClientChange::Renew(_, None)) => Revocation::Credential(client.clone()),

@@ -10,4 +10,5 @@ pub mod host_config; // the servers that an application uses, with edits and che
 pub mod machine_client; // the client of a member's machine
 pub mod management; // changes to host configurations, bindings and operators
 pub mod partition; // partitions, and the roles of their clients
+pub mod scope; // what a grant names
 pub mod virtual_address; // IP addresses that move between members

@@ -1,6 +1,8 @@
 //! Partitions: the tokens that a group shows to its applications, and what each client may do in them.
 
-use crate::domain::{GroupId, Name, ObjectId, Principal, RecordedScope, Resource, SessionObjectId};
+use crate::domain::{
+    GrantScope, GroupId, Name, ObjectId, Principal, RecordedScope, Resource, SessionObjectId,
+};
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -61,7 +63,7 @@ pub enum PartitionChange {
     Set(PartitionSettings),
     /// Deletes it with its grants. Refused unless it is empty.
     Delete,
-    /// Gives a client a role in it, or another role.
+    /// Gives a client a role in it, or another role. A scope stays, so that no earlier release can drop one.
     Grant(Principal, ClientRole),
     /// Ends a client's role in it.
     Revoke(Principal),
@@ -77,6 +79,8 @@ pub enum PartitionChange {
     RefuseUnlocked(bool),
     /// Sets whether the audit log records uses.
     RecordUses(RecordedScope, bool),
+    /// Gives a client exactly this role and this scope. None is the whole partition.
+    GrantScope(Principal, ClientRole, Option<GrantScope>),
 }
 
 impl PartitionChange {
@@ -86,7 +90,7 @@ impl PartitionChange {
             Self::Create(_) => "partition create",
             Self::Set(_) | Self::RefuseUnlocked(_) => "partition set",
             Self::Delete => "partition delete",
-            Self::Grant(..) => "client grant",
+            Self::Grant(..) | Self::GrantScope(..) => "client grant",
             Self::Revoke(_) => "client revoke",
             Self::Move(..) => "key move",
             Self::Protect(_) => "key protect",
@@ -108,6 +112,8 @@ impl PartitionChange {
                 keep.into_iter().chain(quotas).collect::<Vec<_>>().join(", ")
             }
             Self::Grant(client, role) => format!("{client} as {role}"),
+            Self::GrantScope(client, role, Some(scope)) => format!("{client} as {role}, only for {scope}"),
+            Self::GrantScope(client, role, None) => format!("{client} as {role}, for the whole partition"),
             Self::Revoke(client) => client.to_string(),
             Self::RefuseUnlocked(refuses) => {
                 format!("unlocked-keys {}", if *refuses { "refuse" } else { "allow" })
@@ -130,6 +136,7 @@ impl PartitionChange {
             | Self::Set(_)
             | Self::Delete
             | Self::Grant(..)
+            | Self::GrantScope(..)
             | Self::Revoke(_)
             | Self::RecordUses(RecordedScope::Partition, _)
             | Self::RefuseUnlocked(_) => &[],

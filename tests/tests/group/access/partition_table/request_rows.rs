@@ -216,6 +216,7 @@ fn changes() -> Vec<(C, Row)> {
         P::Create(_) => [(P::Create(PartitionSettings::default()), MANAGES)];
         P::Set(_) => [(P::Set(PartitionSettings::default()), MANAGES)];
         P::Grant(..) => [(P::Grant(client(), ClientRole::Officer), MANAGES)];
+        P::GrantScope(..) => [(P::GrantScope(client(), ClientRole::Officer, None), MANAGES)];
         P::Revoke(_) => [(P::Revoke(client()), MANAGES)];
         P::Move(..) => [(P::Move(objects(), name("web")), TRIES)];
         P::Protect(_) => [(P::Protect(objects()), TRIES)];
