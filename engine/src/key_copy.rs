@@ -199,8 +199,7 @@ impl KeyCopies {
                 "object {object} has CKA_COPYABLE=false, so it stays in this group"
             )));
         }
-        if self.cx.state.read(|state| state.leases().expiry_of(object)) != keyraft_core::domain::Expiry::Never
-        {
+        if self.cx.state.read(|state| state.data_object(object)).is_some_and(|value| value.expires()) {
             return Err(refuse_copy(format!(
                 "object {object} is a value that expires, and its copy would be permanent"
             )));

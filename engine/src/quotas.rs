@@ -134,6 +134,11 @@ impl Quotas {
     /// Makes a client the owner of new objects or versions, if they fit into the quotas.
     pub fn assign_owner(&self, objects: &mut [NewObject], author: &Author) -> ApiResult<()> {
         objects.iter_mut().for_each(|object| object.owner = author.owner().cloned());
+        self.check_room(objects, author)
+    }
+
+    /// Checks the quotas for objects that have their owners.
+    pub fn check_room(&self, objects: &[NewObject], author: &Author) -> ApiResult<()> {
         let checked = self.cx.state.read(|state| state.check_quotas(author, objects));
         checked.map_err(|rejection| self.refuse_over_quota(&author.who, &rejection))
     }

@@ -105,7 +105,7 @@ impl Own<'_> {
     }
 
     fn has_object(&self, object: ObjectId) -> bool {
-        self.partitions.iter().any(|partition| self.state.content_in(*partition, object).is_some())
+        self.partitions.iter().any(|partition| self.state.stored_in(*partition, object).is_some())
     }
 
     /// With a new key for a client that also has another partition, the operator would get into that one.

@@ -105,9 +105,13 @@ impl PartitionAccess {
                 | ValueCall::Range { after, .. } => {
                     Self { reads_from: after.as_ref().map(|at| at.revision), ..user }
                 }
-                ValueCall::Get { .. } | ValueCall::Versions { .. } | ValueCall::AwaitLock { .. } => user,
+                ValueCall::Get { .. }
+                | ValueCall::Versions { .. }
+                | ValueCall::Names { .. }
+                | ValueCall::AwaitLock { .. } => user,
                 ValueCall::Write { .. }
                 | ValueCall::Transact(..)
+                | ValueCall::Edit(..)
                 | ValueCall::GrantLease(..)
                 | ValueCall::RenewLease(_)
                 | ValueCall::EndLease(..) => Self { needs: officer, ..user },
@@ -188,7 +192,9 @@ impl PartitionAccess {
                 *answer = ValueAnswer::TooOld(after);
             }
             (Some(at), ValueAnswer::Page(_)) if at < since() => *answer = ValueAnswer::TooOld(at),
-            (_, ValueAnswer::Versions(all)) => all.retain(|it| it.replaced.is_none_or(|at| at > access())),
+            (_, ValueAnswer::Versions(all)) => {
+                all.versions.retain(|it| it.replaced.is_none_or(|at| at > access()))
+            }
             _ => {}
         }
     }

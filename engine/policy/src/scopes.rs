@@ -27,7 +27,7 @@ use keyraft_core::domain::{
 use keyraft_core::escape;
 use keyraft_protocol::{
     ApiError, ApiResult, FailureKind, NameRange, Persistence, SlotAnswer, SlotCall, SlotRequest, ValueAnswer,
-    ValueCall,
+    ValueCall, ValueEdit,
 };
 use keyraft_state::State;
 
@@ -161,6 +161,12 @@ impl Scope {
         self.entries.allows(ScopeKind::Values, name, Read)
     }
 
+    /// A folder is also listed if it leads to a prefix that may be read.
+    fn lists(&self, name: &str) -> bool {
+        self.reads(name)
+            || name.ends_with('/') && self.entries.names_with(Read).any(|own| own.starts_with(name))
+    }
+
     /// Refuses what the request alone shows to be outside of the scope. No match has a wildcard, so a new request does not
     /// compile until it is listed here.
     #[deny(clippy::wildcard_enum_match_arm)]
@@ -200,7 +206,11 @@ impl Scope {
         };
         let writes = |name: &str| self.entries.allows(ScopeKind::Values, name, Write);
         match call {
-            C::Write { name, .. } => require(writes(name), name, Write),
+            // Whether a patch fits shows something of the content.
+            C::Edit(_, name, ValueEdit::Patch { .. }) if writes(name) => {
+                require(self.reads(name), name, Read)
+            }
+            C::Write { name, .. } | C::Edit(_, name, _) => require(writes(name), name, Write),
             C::Get { name, .. } | C::Versions { name, .. } | C::AwaitLock { name, .. } => {
                 require(self.reads(name), name, Read)
             }
@@ -215,6 +225,7 @@ impl Scope {
             // A wider prefix shows the part that the caller may read.
             C::List { prefix, .. }
             | C::Changes { prefix, .. }
+            | C::Names { prefix, .. }
             | C::Range { names: NameRange::Prefix(prefix), .. } => {
                 let has_part = self.entries.names_with(Read).any(|own| own.starts_with(prefix.as_str()));
                 require(has_part || self.reads(prefix), prefix, Read)
@@ -251,6 +262,7 @@ impl Scope {
                 created.iter_mut().for_each(|new| _ = new.record.take_if(|record| !self.withhold(record)));
             }
             SlotAnswer::Values(ValueAnswer::Page(page)) => page.values.retain(|row| self.reads(&row.name)),
+            SlotAnswer::Values(ValueAnswer::Names(page)) => page.names.retain(|name| self.lists(name)),
             SlotAnswer::Values(ValueAnswer::Changes(page)) => {
                 page.changes.retain(|row| self.reads(&row.name))
             }
@@ -280,6 +292,11 @@ impl Permit<'_> {
     /// True if a listing or a watch shows the value with this name.
     pub fn reads_value(&self, name: &str) -> bool {
         self.scope.as_ref().is_none_or(|scope| scope.reads(name))
+    }
+
+    /// The same for a name or a folder in the answer to [`ValueCall::Names`].
+    pub fn lists_name(&self, name: &str) -> bool {
+        self.scope.as_ref().is_none_or(|scope| scope.lists(name))
     }
 
     /// True unless the caller's scope lacks this operation with the object.

@@ -108,6 +108,8 @@ pub enum GuardedCall<'a> {
     RevealVersion(u32),
     /// It replaces and deletes values together.
     Transact(&'a Transaction),
+    /// It changes the versions or the metadata of a value.
+    Edit(&'a crate::ValueEdit),
     /// It deletes the values of a lease.
     EndLease,
     /// It gives a data object this content.

@@ -115,9 +115,10 @@ pub use smk::{
 };
 pub use values::{
     ChangePage, Consistency, DisclosedContent, InvalidValue, LOCK_NAME_MAX_BYTES, ListedValue, LockTurn,
-    NameRange, Position, Transaction, Value, ValueAnswer, ValueCall, ValueChange, ValueCondition,
-    ValueDetails, ValuePage, ValuePut, ValueVersion, check_life, check_value, check_value_name,
-    contended_lock, lock_entry, lock_entry_prefix, lock_of,
+    MetadataChange, NamePage, NameRange, PRESENT_VERSION, Position, Transaction, Value, ValueAnswer,
+    ValueCall, ValueChange, ValueCondition, ValueDetails, ValueEdit, ValueHistory, ValuePage, ValuePut,
+    ValueVersion, check_life, check_value, check_value_name, contended_lock, lock_entry, lock_entry_prefix,
+    lock_of,
 };
 
 use keyraft_core::domain::{ClusterEpoch, GroupId, MemberId, Release};

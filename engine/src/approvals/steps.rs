@@ -164,6 +164,11 @@ fn of_call(
         GuardedCall::Transact(all) => {
             (A::ChangeValues(name, objects), String::new(), Some(keyed(&encode(all)?)?))
         }
+        GuardedCall::Edit(edit) => {
+            let detail = format!("{} {}", edit.verb(), listed(edit.versions()));
+            let detail = if edit.versions().is_empty() { edit.verb().into() } else { detail };
+            (A::ChangeValues(name, objects), detail, Some(keyed(&encode(edit)?)?))
+        }
         GuardedCall::EndLease => {
             (A::ChangeValues(name, objects), "end the lease, and keep no content".into(), None)
         }

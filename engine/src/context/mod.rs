@@ -182,7 +182,7 @@ impl Context {
     async fn drop_earlier_contents(&self) -> bool {
         let now = self.clock.now();
         let largest = self.state.read(|state| {
-            let is_worth_it = state.earlier().total().bytes >= DROPPED_CONTENTS_MIN_BYTES;
+            let is_worth_it = state.earlier().unpinned().bytes >= DROPPED_CONTENTS_MIN_BYTES;
             state.earlier().largest(|used| used.bytes).filter(|_| is_worth_it)
         });
         let partition = {

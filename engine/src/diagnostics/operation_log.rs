@@ -135,10 +135,12 @@ fn slot_request_info(request: &SlotRequest) -> OperationInfo {
         SlotRequest::Reseal { .. } => (Kind::Read, None),
         SlotRequest::Values(call) => match **call {
             ValueCall::Write { data: Some(_), .. } | ValueCall::Transact(..) => (Kind::Change, None),
-            ValueCall::GrantLease(..) | ValueCall::RenewLease(_) => (Kind::Change, None),
+            ValueCall::Edit(..) | ValueCall::GrantLease(..) | ValueCall::RenewLease(_) => {
+                (Kind::Change, None)
+            }
             ValueCall::Write { data: None, .. } | ValueCall::EndLease(..) => (Kind::Delete, None),
             ValueCall::Get { .. } | ValueCall::Versions { .. } => (Kind::Read, None),
-            ValueCall::List { .. } | ValueCall::Range { .. } => (Kind::Find, None),
+            ValueCall::List { .. } | ValueCall::Range { .. } | ValueCall::Names { .. } => (Kind::Find, None),
             ValueCall::Changes { .. } | ValueCall::AwaitLock { .. } => (Kind::Find, None),
         },
     };

@@ -13,6 +13,7 @@ pub fn visible(record: &AttributeRecord) -> AttributeRecord {
     visible_record.attributes.insert(A::CLASS, V::Number(record.class.number()));
     // With the ciphertext, a user of the private key could decapsulate a readable copy of a sensitive secret.
     visible_record.attributes.remove(&A::CIPHERTEXT);
+    visible_record.attributes.remove(&A::VALUE_METADATA);
     if has_public_value(record) {
         let public = PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO));
         visible_record.attributes.extend(public.and_then(|key| key.value()));

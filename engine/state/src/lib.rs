@@ -71,6 +71,7 @@ pub use smk::rotation::Rotation;
 pub use smk::rotation_change::{ClonedFor, Installation, MemberCopy, RotationChange, Smk};
 pub use values::changes::{DataChange, DataObject};
 pub use values::earlier::{EarlierContent, EarlierContents};
+pub use values::edits::{EditedValue, Hiding, Retention};
 pub use values::leases::{LeaseChange, ValueLease, ValueLeases};
 pub use values::revisions::Revisions;
 pub use values::writes::{ValueAction, ValueStep, ValueTransaction, ValueWrite};

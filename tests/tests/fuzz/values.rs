@@ -3,21 +3,29 @@
 use crate::samples::{GENERATION, OBJECT};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    ClientId, Expiry, LogIndex, PartitionId, RequestId, Revision, ValueLeaseId, ValueOutcome,
+    ClientId, Expiry, LogIndex, PartitionId, RequestId, Revision, ValueLeaseId, ValueMetadata, ValueOutcome,
+    VersionMetadata, VersionState,
 };
 use keyraft_protocol::{
-    Answer, Change, ChangePage, ClientRequest, Consistency, ListedValue, LockTurn, NameRange, Position,
-    Request, Response, SecretBytes, SlotAnswer, SlotCall, SlotReply, SlotRequest, Transaction, Value,
-    ValueAnswer, ValueCall, ValueChange, ValueCondition, ValueDetails, ValuePage, ValuePut, ValueVersion,
+    Answer, Change, ChangePage, ClientRequest, Consistency, ListedValue, LockTurn, MetadataChange, NamePage,
+    NameRange, Position, Request, Response, SecretBytes, SlotAnswer, SlotCall, SlotReply, SlotRequest,
+    Transaction, Value, ValueAnswer, ValueCall, ValueChange, ValueCondition, ValueDetails, ValueEdit,
+    ValueHistory, ValuePage, ValuePut, ValueVersion,
 };
 use keyraft_state::{
-    Author, Command, CommandResult, LeaseChange, NewObject, ObjectChange, Rejection, RequestState,
-    ValueAction, ValueStep, ValueTransaction, ValueWrite,
+    Author, Command, CommandResult, EditedValue, Hiding, LeaseChange, NewObject, ObjectChange, Rejection,
+    RequestState, Retention, ValueAction, ValueStep, ValueTransaction, ValueWrite,
 };
 
 const REVISION: Revision = Revision(9);
 const LEASE: ValueLeaseId = ValueLeaseId(5);
 const CHANGED: ValueOutcome = ValueOutcome::Changed { revision: REVISION, object: OBJECT };
+
+const METADATA: VersionMetadata = VersionMetadata {
+    created: Some(UnixMillis(9)),
+    deletion: Some(UnixMillis(10)),
+    state: VersionState::Deleted,
+};
 
 fn name() -> String {
     "db/password".into()
@@ -31,7 +39,7 @@ fn position() -> Position {
     Position { revision: REVISION, name: Some(name()) }
 }
 
-pub fn requests() -> [Request; 11] {
+pub fn requests() -> [Request; 13] {
     let request = RequestId { client: ClientId { born: LogIndex(1), nonce: 7 }, sequence: 1 };
     let (change, condition) = (Change { request, watermark: 1 }, ValueCondition::IfRevision(REVISION));
     let (prefix, after) = (String::from("db/"), Some(position()));
@@ -58,6 +66,20 @@ pub fn requests() -> [Request; 11] {
         ValueCall::RenewLease(LEASE),
         ValueCall::EndLease(change, LEASE),
         ValueCall::AwaitLock { name: name(), token: REVISION, wait_ms: 1 },
+        ValueCall::Edit(
+            change,
+            name(),
+            ValueEdit::Configure(MetadataChange {
+                custom: [(name(), Some(name()))].into(),
+                ..MetadataChange::default()
+            }),
+        ),
+        ValueCall::Names {
+            prefix: "db/".into(),
+            after: Some(name()),
+            is_recursive: false,
+            consistency: Consistency::Available,
+        },
     ]
     .map(|call| Request::Client(ClientRequest::Slot(SlotCall::new(SlotRequest::Values(call.into())).into())))
 }
@@ -83,12 +105,27 @@ pub fn responses() -> Vec<Response> {
     };
     let details = ValueDetails { version: 2, expiry: Expiry::After(1000), left_ms: Some(7) };
     let replaced = Some(LogIndex(9));
-    let earlier =
-        ValueVersion { details, revision: REVISION, object: OBJECT, replaced, bytes: 8, data: Some(data()) };
+    let earlier = ValueVersion {
+        details,
+        revision: REVISION,
+        object: OBJECT,
+        replaced,
+        bytes: 8,
+        metadata: METADATA,
+        data: Some(data()),
+    };
+    let history = ValueHistory {
+        metadata: Some(ValueMetadata::default()),
+        versions: vec![earlier],
+        ..ValueHistory::default()
+    };
+    let added = ValueOutcome::Added { revision: REVISION, object: OBJECT, version: 2, metadata: METADATA };
     let others = [
         ValueAnswer::TooOld(REVISION),
         ValueAnswer::Foreign(REVISION),
-        ValueAnswer::Versions(vec![earlier]),
+        ValueAnswer::Versions(history.into()),
+        ValueAnswer::Edited(added, [(name(), name())].into()),
+        ValueAnswer::Names(NamePage { names: vec![name()], has_more: true, is_confirmed: true }),
         ValueAnswer::Turn(LockTurn::Held),
         ValueAnswer::Written(ValueOutcome::Committed {
             revision: REVISION,
@@ -107,8 +144,21 @@ pub fn responses() -> Vec<Response> {
 
 pub fn object_changes(object: NewObject) -> Vec<ObjectChange> {
     let (basis, generation, at) = (LogIndex(9), GENERATION, UnixMillis(9));
-    let steps =
-        vec![(7, ValueStep::Put(object.clone(), Expiry::After(1000))), (8, ValueStep::Delete(OBJECT))];
+    let edited = EditedValue {
+        object: object.clone(),
+        expiry: Expiry::Never,
+        version: 2,
+        hiding: Hiding::At(at),
+        kept: vec![(1, Retention::Pinned)],
+        withdrawn: vec![1],
+        destroys: true,
+        reported: Some(METADATA),
+    };
+    let steps = vec![
+        (7, ValueStep::Put(object.clone(), Expiry::After(1000))),
+        (8, ValueStep::Delete(OBJECT)),
+        (9, ValueStep::Edit(edited.into())),
+    ];
     let (checked, expiring) = (vec![7], vec![OBJECT]);
     let transaction = ValueTransaction {
         basis,

@@ -5,10 +5,11 @@ use super::{ObjectClient, SendRequest, failure_of as call_failure};
 use crate::health::CallClass;
 use keyraft_core::domain::{ObjectId, Revision, ValueLeaseId, ValueOutcome};
 use keyraft_protocol::{
-    ApiError, Change, ChangePage, Consistency, FailureKind, InvalidValue, NameRange, Position, RetryAdvice,
-    SecretBytes, SlotAnswer, SlotRequest, Transaction, Value, ValueAnswer, ValueCall, ValueCondition,
-    ValuePage, ValueVersion, check_value,
+    ApiError, Change, ChangePage, Consistency, FailureKind, InvalidValue, NamePage, NameRange, Position,
+    RetryAdvice, SecretBytes, SlotAnswer, SlotRequest, Transaction, Value, ValueAnswer, ValueCall,
+    ValueCondition, ValueEdit, ValueHistory, ValuePage, ValueVersion, check_value,
 };
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Why a call about values has failed.
@@ -221,7 +222,7 @@ impl<R: SendRequest> ObjectClient<R> {
         }
     }
 
-    /// The present and the earlier contents of a value without their data, the newest first. Empty if there is no such value.
+    /// The versions of a value without their data, the newest first. Empty if there is no such value.
     ///
     /// # Errors
     /// Like [`ObjectClient::get_value`].
@@ -230,10 +231,10 @@ impl<R: SendRequest> ObjectClient<R> {
         name: &str,
         consistency: Consistency,
     ) -> Result<Vec<ValueVersion>, ValueError> {
-        self.read_versions(name, None, consistency).await
+        Ok(self.value_history(name, None, consistency).await?.versions)
     }
 
-    /// One of those with its data. None if it is not kept.
+    /// One of those with its data. None if it is not kept, or is deleted.
     ///
     /// # Errors
     /// Like [`ObjectClient::get_value`].
@@ -243,22 +244,80 @@ impl<R: SendRequest> ObjectClient<R> {
         version: u32,
         consistency: Consistency,
     ) -> Result<Option<Value>, ValueError> {
-        let found = self.read_versions(name, Some(version), consistency).await?.pop();
-        let Some(ValueVersion { details, revision, object, data, .. }) = found else { return Ok(None) };
-        let data = data.ok_or_else(ApiError::unexpected_answer)?;
-        Ok(Some(Value { revision, object, data, details: Some(details) }))
+        Ok(match self.value_history(name, Some(version), consistency).await?.versions.pop() {
+            Some(ValueVersion { details, revision, object, data: Some(data), .. })
+                if details.version == version =>
+            {
+                Some(Value { revision, object, data, details: Some(details) })
+            }
+            _ => None,
+        })
     }
 
-    async fn read_versions(
+    /// The metadata of a value, and either all its versions or one with its data.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::get_value`].
+    pub async fn value_history(
         &self,
         name: &str,
         version: Option<u32>,
         consistency: Consistency,
-    ) -> Result<Vec<ValueVersion>, ValueError> {
+    ) -> Result<ValueHistory, ValueError> {
         match self.read_values(ValueCall::Versions { name: name.into(), version, consistency }).await? {
-            ValueAnswer::Versions(versions) => Ok(versions),
+            ValueAnswer::Versions(history) => Ok(*history),
             other => Err(failure_of(&other)),
         }
+    }
+
+    /// Changes the versions or the metadata of a value, once. With a new version, it also returns the custom metadata.
+    /// The outcome is [`ValueOutcome::Absent`] if there was nothing to change, and [`ValueOutcome::Unmet`] if `cas` differs.
+    ///
+    /// # Errors
+    /// A size is out of range, the group refuses it, or it does not answer in time.
+    pub async fn edit_value(
+        &self,
+        name: &str,
+        edit: &ValueEdit,
+    ) -> Result<(ValueOutcome, BTreeMap<String, String>), ValueError> {
+        edit.check(name)?;
+        self.check_new_value_name(name).await?;
+        match self.change_values(|change| ValueCall::Edit(change, name.into(), edit.clone())).await? {
+            ValueAnswer::Edited(outcome, custom) => Ok((outcome, custom)),
+            other => Err(failure_of(&other)),
+        }
+    }
+
+    /// The names after `after` that begin with `prefix`, with those of hidden values. See [`ValueCall::Names`]. It reads
+    /// pages until it has `limit` names, and they do not show the same revision.
+    ///
+    /// # Errors
+    /// Like [`ObjectClient::get_value`].
+    pub async fn value_names(
+        &self,
+        (prefix, after): (&str, Option<&str>),
+        is_recursive: bool,
+        limit: usize,
+        consistency: Consistency,
+    ) -> Result<NamePage, ValueError> {
+        let mut all = NamePage { names: Vec::new(), has_more: true, is_confirmed: true };
+        while all.has_more && all.names.len() < limit {
+            let after = all.names.last().map(String::as_str).or(after).map(String::from);
+            match self
+                .read_values(ValueCall::Names { prefix: prefix.into(), after, is_recursive, consistency })
+                .await?
+            {
+                ValueAnswer::Names(page) => {
+                    all.has_more = page.has_more && !page.names.is_empty();
+                    all.is_confirmed &= page.is_confirmed;
+                    all.names.extend(page.names);
+                }
+                other => return Err(failure_of(&other)),
+            }
+        }
+        all.has_more |= all.names.len() > limit;
+        all.names.truncate(limit);
+        Ok(all)
     }
 
     /// A page of the changes under `prefix` after a position, or with None after the current revision. A watch calls this

@@ -297,7 +297,7 @@ impl AppliedState {
         let routine = data.iter().flatten().filter(|_| is_routine).flat_map(|entry| &entry.changes);
         let written = routine.filter_map(|change| match change {
             DataChange::Set(object) => Some(object.content.object),
-            DataChange::Deleted(_) | DataChange::Purged(_) => None,
+            DataChange::Deleted(_) | DataChange::Purged(_) | DataChange::Withdrawn(..) => None,
         });
         let written = written.collect();
         let old = std::mem::replace(&mut *self.live.write(), live.clone());
@@ -364,7 +364,7 @@ impl Unread {
         self.entries.iter().flat_map(|entry| {
             entry.changes.iter().filter_map(move |change| match change {
                 DataChange::Set(object) => Some((entry.index, object.content)),
-                DataChange::Deleted(_) | DataChange::Purged(_) => None,
+                DataChange::Deleted(_) | DataChange::Purged(_) | DataChange::Withdrawn(..) => None,
             })
         })
     }

@@ -33,15 +33,18 @@ pub(super) fn growth_of(command: &Command, state: &State) -> Growth {
                 ..
             })
             | ObjectChange::Lease(LeaseChange::End(..)) => Growth::Slight,
-            ObjectChange::Transact(all) if !all.writes().any(|step| matches!(step, ValueStep::Put(..))) => {
-                Growth::Slight
-            }
+            ObjectChange::Transact(all) if all.writes().all(|step| step.stored().is_none()) => Growth::Slight,
+            ObjectChange::Transact(all) if all.writes().all(withdraws_versions) => Growth::Replaces,
             ObjectChange::Restrict { .. } | ObjectChange::RestrictProtected { .. } => Growth::Replaces,
             ObjectChange::Replace(new) if is_small_change(new, state) => Growth::Replaces,
             _ => Growth::Adds,
         },
         _ => Growth::Slight,
     }
+}
+
+fn withdraws_versions(step: &ValueStep) -> bool {
+    matches!(step, ValueStep::Edit(edited) if !edited.withdrawn.is_empty())
 }
 
 /// A client's version has an owner if it has grown, unless it revokes its object. An operator's never has one.

@@ -85,5 +85,5 @@ pub use smk::{
     CeremonyId, CeremonyPurpose, LockedSmk, LockedSmkId, Receiver, Recipient, RotationInterval,
     RotationReason, TokenReport, WayOut, accept_command, list_ways_out,
 };
-pub use value::{Expiry, Revision, ValueLeaseId, ValueOutcome};
+pub use value::{Expiry, Revision, ValueLeaseId, ValueMetadata, ValueOutcome, VersionMetadata, VersionState};
 pub use virtual_address::{AddressChange, VirtualAddress, WithoutQuorum};

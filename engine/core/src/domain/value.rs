@@ -1,8 +1,10 @@
 //! Values: the private data objects of a partition, by their labels.
 
+use crate::clock::UnixMillis;
 use crate::domain::ids::ObjectId;
 use derive_more::Display;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A moment in a group's history. The revision of a value is that of its last change. Revisions grow, with gaps, and
 /// are the same at every member.
@@ -63,4 +65,57 @@ pub enum ValueOutcome {
     Leased(ValueLeaseId),
     /// The lease has ended, or is not the caller's. Nothing was changed.
     NoLease(ValueLeaseId),
+    /// An edit has added a version.
+    Added { revision: Revision, object: ObjectId, version: u32, metadata: VersionMetadata },
+}
+
+// The metadata is in a value's envelope, and in answers. The order of the fields and variants is the format of both.
+
+/// What a value has besides its versions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValueMetadata {
+    /// True from its first edit on. Its versions then stay until newer ones displace them, whatever their age.
+    pub is_secret: bool,
+    /// None if it is older than the group's feature level.
+    pub created: Option<UnixMillis>,
+    /// When it has last got a version or settings.
+    pub updated: Option<UnixMillis>,
+    /// The versions that a write leaves. 0 means as many as possible.
+    pub max_versions: u32,
+    /// True if a write needs a condition.
+    pub cas_required: bool,
+    /// How long after its write or its undeletion a version is deleted. 0 means never.
+    pub delete_after_ms: u64,
+    #[serde(deserialize_with = "crate::codec::collect_map")]
+    pub custom: BTreeMap<String, String>,
+}
+
+/// The times are those of the primary's clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionMetadata {
+    /// None if it is older than the group's feature level.
+    pub created: Option<UnixMillis>,
+    /// When it was deleted, or will be.
+    pub deletion: Option<UnixMillis>,
+    pub state: VersionState,
+}
+
+impl VersionMetadata {
+    /// One that is deleted already keeps its time.
+    pub fn delete(&mut self, at: UnixMillis) {
+        if self.state == VersionState::Readable {
+            (self.deletion, self.state) = (Some(at), VersionState::Deleted);
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display(rename_all = "lowercase")]
+pub enum VersionState {
+    #[default]
+    Readable,
+    /// Nobody can read its content until it is undeleted.
+    Deleted,
+    /// Its content is gone.
+    Destroyed,
 }

@@ -315,6 +315,18 @@ pub const TRANSACTION_STEPS_MAX: usize = 128;
 pub const TRANSACTION_MAX_BYTES: usize = 512 * 1024;
 /// The contents that a value keeps, with its present one.
 pub const VALUE_VERSIONS_MAX: usize = 10;
+/// The earlier versions in a partition that are deleted or have a time of deletion. They never give way.
+pub const DELETED_VERSIONS_MAX: QuotaUsage = QuotaUsage { objects: 20_000, bytes: 64 << 20 };
+/// The versions that one edit names.
+pub const EDITED_VERSIONS_MAX: usize = 1000;
+/// The keys in the custom metadata of a value.
+pub const CUSTOM_METADATA_KEYS_MAX: usize = 64;
+/// One of those keys, bytes.
+pub const CUSTOM_METADATA_KEY_MAX_BYTES: usize = 128;
+/// The text of one of those keys, bytes.
+pub const CUSTOM_METADATA_TEXT_MAX_BYTES: usize = 512;
+/// The objects within each other that a patch merges.
+pub const PATCH_NESTING_MAX: usize = 64;
 /// The lifetime of a value or a lock.
 pub const VALUE_LIFE: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(3650 * 24 * 3600);

@@ -1,5 +1,8 @@
 //! The earlier contents of a value.
 
+use std::time::{Duration, SystemTime};
+
+use keyraft_client::domain::VersionState;
 use keyraft_macros::interface;
 
 use super::handle::{Values, read};
@@ -16,6 +19,8 @@ pub struct ValueVersion {
     pub revision: Revision,
     /// Its size.
     pub bytes: usize,
+    /// When it was written, by the clock of the primary. None if that was before the upgrade from release 0.3.0.
+    pub created: Option<SystemTime>,
     /// False if it was replaced.
     pub is_current: bool,
 }
@@ -35,6 +40,7 @@ pub struct ValueVersion {
 /// let history = values.history("db/password").await?;
 /// let earlier = values.get_version("db/password", history[1].version).await?.ok_or("is not kept")?;
 /// assert_eq!(earlier.data(), b"first");
+/// assert!(history[1].created.is_some());
 /// values.put_if("db/password", earlier.data(), history[0].revision).await?;
 ///
 /// values.purge("db/password").await?;
@@ -51,12 +57,19 @@ impl Values {
     /// Like [`Values::get`].
     pub async fn history(&self, call: &Call, name: &str) -> Result<Vec<ValueVersion>, Error> {
         let rows = read(call, async |objects| objects.value_versions(name, self.consistency).await).await?;
-        let versions = rows.into_iter().map(|row| ValueVersion {
-            version: row.details.version,
-            revision: Revision::new(row.revision),
-            bytes: row.bytes as usize,
-            is_current: row.replaced.is_none(),
-        });
+        let versions =
+            rows.into_iter().filter(|row| row.metadata.state == VersionState::Readable).map(|row| {
+                ValueVersion {
+                    version: row.details.version,
+                    revision: Revision::new(row.revision),
+                    bytes: row.bytes as usize,
+                    created: row
+                        .metadata
+                        .created
+                        .and_then(|at| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(at.0))),
+                    is_current: row.replaced.is_none(),
+                }
+            });
         Ok(versions.collect())
     }
 

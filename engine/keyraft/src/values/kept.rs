@@ -28,7 +28,11 @@ impl KeptContents {
             objects.deleted().await?.into_iter().filter(|kept| value_name(&kept.record) == Some(name));
         Ok(Self {
             present: versions.first().map(|row| (row.object, row.revision)),
-            earlier: versions.len().saturating_sub(1),
+            earlier: versions
+                .iter()
+                .skip(1)
+                .filter(|row| row.metadata.state != keyraft_client::domain::VersionState::Destroyed)
+                .count(),
             deleted: deleted.map(|kept| kept.object).collect(),
         })
     }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
-use keyraft_client::protocol::{SecretBytes, lock_of};
+use keyraft_client::protocol::{SecretBytes, contended_lock};
 use keyraft_macros::interface;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -287,7 +287,8 @@ impl Source {
     fn list(&self, call: &Call) -> Result<(Contents, Revision, Moment), Error> {
         let sent = now();
         let listing = self.values.run_list(call, &self.prefix)?;
-        let contents = listing.values.into_iter().filter_map(|it| Some((self.field_of(&it.name)?, it.data)));
+        let contents =
+            listing.values.into_iter().filter_map(|it| Some((self.field_of(&it.name)?, content_of(it)?)));
         Ok((contents.collect(), listing.revision, sent))
     }
 
@@ -298,7 +299,7 @@ impl Source {
     }
 
     fn field_of(&self, name: &str) -> Option<String> {
-        name.strip_prefix(&self.prefix).filter(|_| lock_of(name).is_none()).map(String::from)
+        name.strip_prefix(&self.prefix).map(String::from)
     }
 
     fn undecodable(&self, misfit: &Misfit) -> Error {
@@ -307,6 +308,11 @@ impl Source {
             self.prefix
         ))
     }
+}
+
+/// None for the entry of a lock, which is no part of a copy.
+fn content_of(value: crate::Value) -> Option<SecretBytes> {
+    contended_lock(&value.name, value.expiry()).is_none().then_some(value.data)
 }
 
 struct Updater<T> {
@@ -369,7 +375,7 @@ impl<T> Updater<T> {
             };
             for change in batch.changes {
                 if let Some(field) = self.source.field_of(&change.name) {
-                    self.set(field, change.value.map(|value| value.data));
+                    self.set(field, change.value.and_then(content_of));
                 }
             }
         }

@@ -2,9 +2,12 @@
 
 use super::{Position, contended_lock};
 use crate::SecretBytes;
-use keyraft_core::domain::{Expiry, LogIndex, ObjectId, Revision, ValueOutcome};
+use keyraft_core::domain::{
+    Expiry, LogIndex, ObjectId, Revision, ValueMetadata, ValueOutcome, VersionMetadata,
+};
 use keyraft_core::limits::{VALUE_MAX_BYTES, VALUE_NAME_MAX_BYTES, VALUE_PAGE_MAX, VALUE_PAGE_MAX_BYTES};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// What members of release 0.3.0 do not say about a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,8 +120,35 @@ pub struct ValueVersion {
     pub replaced: Option<LogIndex>,
     /// Its size.
     pub bytes: u32,
-    /// The content, if that was requested.
+    pub metadata: VersionMetadata,
+    /// The content, if that was requested and is readable.
     pub data: Option<SecretBytes>,
+}
+
+/// A value with its versions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValueHistory {
+    /// None if there is no such value.
+    pub metadata: Option<ValueMetadata>,
+    /// The present version, or 0 if it has none yet.
+    pub present: u32,
+    /// The oldest version, or 0 if it has never had as many as it keeps.
+    pub oldest: u32,
+    /// All of them, or the requested one, the newest first. Only a secret lists those whose contents are gone.
+    pub versions: Vec<ValueVersion>,
+    /// False if no quorum has confirmed it.
+    pub is_confirmed: bool,
+}
+
+/// A page of names.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamePage {
+    /// Ascending by their bytes, and each with the prefix.
+    pub names: Vec<String>,
+    /// True if further ones follow the last one.
+    pub has_more: bool,
+    /// False if no quorum has confirmed it.
+    pub is_confirmed: bool,
 }
 
 /// Where a contender for a lock stands.
@@ -147,10 +177,17 @@ pub enum ValueAnswer {
     TooOld(Revision),
     /// This revision is not from the group's history since its last restore.
     Foreign(Revision),
-    /// The answer to Versions, the newest first. Empty if there is no such value or version.
-    Versions(Vec<ValueVersion>),
+    /// The answer to Versions.
+    Versions(Box<ValueHistory>),
     /// The answer to AwaitLock.
     Turn(LockTurn),
+    /// The answer to Edit, with the custom metadata that the value has after a new version.
+    Edited(
+        ValueOutcome,
+        #[serde(deserialize_with = "keyraft_core::codec::collect_map")] BTreeMap<String, String>,
+    ),
+    /// The answer to Names.
+    Names(NamePage),
 }
 
 /// Says which content of which value is in an answer.
@@ -162,6 +199,11 @@ pub struct DisclosedContent<'a> {
 }
 
 impl ValueAnswer {
+    /// How a change has ended.
+    pub fn outcome(&self) -> Option<&ValueOutcome> {
+        if let Self::Written(outcome) | Self::Edited(outcome, _) = self { Some(outcome) } else { None }
+    }
+
     /// The data objects whose contents it has.
     pub fn disclosed(&self) -> Vec<ObjectId> {
         self.contents("").iter().map(|content| content.object).collect()
@@ -181,10 +223,11 @@ impl ValueAnswer {
                 puts.map(|(name, value)| content(name, value.object, value.revision)).collect()
             }
             Self::Versions(all) => {
-                let rows = all.iter().filter(|row| row.data.is_some());
+                let rows = all.versions.iter().filter(|row| row.data.is_some());
                 rows.map(|row| content(requested, row.object, row.revision)).collect()
             }
-            Self::Written(_) | Self::TooOld(_) | Self::Foreign(_) | Self::Turn(_) => Vec::new(),
+            Self::Written(_) | Self::Edited(..) | Self::Names(_) => Vec::new(),
+            Self::TooOld(_) | Self::Foreign(_) | Self::Turn(_) => Vec::new(),
         }
     }
 

@@ -1,12 +1,14 @@
 //! Requests about values. The order of the variants is the wire format.
 
 mod answers;
+mod edit; // changes of versions and metadata
 mod transaction; // transactions, and the checks of their sizes
 
 pub use answers::{
-    ChangePage, DisclosedContent, ListedValue, LockTurn, Value, ValueAnswer, ValueChange, ValueDetails,
-    ValuePage, ValueVersion,
+    ChangePage, DisclosedContent, ListedValue, LockTurn, NamePage, Value, ValueAnswer, ValueChange,
+    ValueDetails, ValueHistory, ValuePage, ValueVersion,
 };
+pub use edit::{MetadataChange, PRESENT_VERSION, ValueEdit};
 pub use transaction::{InvalidValue, Transaction, ValuePut, check_life, check_value, check_value_name};
 
 use crate::declaration::requests;
@@ -43,6 +45,11 @@ impl ValueCondition {
             Self::IfPresent => current.is_some(),
             Self::IfVersion(expected) => current.is_some_and(|(_, version)| version == expected),
         }
+    }
+
+    /// True if it fails after any other write, as `cas_required` demands.
+    pub fn names_a_version(self) -> bool {
+        matches!(self, Self::IfAbsent | Self::IfRevision(_) | Self::IfVersion(_))
     }
 
     fn feature(self) -> Feature {
@@ -117,6 +124,14 @@ pub enum Consistency {
     Linearizable,
     /// It is what the answering member has applied.
     Local,
+    /// Linearizable, until the member has lost its quorum. Then it is local, unless the group fences.
+    Available,
+}
+
+impl Consistency {
+    fn feature(self) -> Feature {
+        if self == Self::Available { Transactions } else { Base }
+    }
 }
 
 /// Where a listing or a watch continues.
@@ -162,7 +177,7 @@ requests! {
             name: String,
             /// How recent the answer must be.
             consistency: Consistency,
-        } => usage(Base).guarded_value(GuardedCall::Reveal);
+        } => usage(consistency.feature()).guarded_value(GuardedCall::Reveal);
 
         /// Reads a page of values, in the order of their names.
         List {
@@ -174,7 +189,10 @@ requests! {
             with_data: bool,
             /// How recent the answer must be.
             consistency: Consistency,
-        } => if *with_data { usage(Base).revealing_any_values() } else { usage(Base) };
+        } => match usage(consistency.feature()) {
+            info if *with_data => info.revealing_any_values(),
+            info => info,
+        };
 
         /// Reads a page of changes, in their order.
         Changes {
@@ -205,10 +223,11 @@ requests! {
         /// Lists the present and the earlier contents of a value, or reads one of them.
         Versions {
             name: String,
-            /// None lists all, without their contents.
+            /// None lists all, without their contents. It can be [`PRESENT_VERSION`].
             version: Option<u32>,
             consistency: Consistency,
         } => match version {
+            Some(PRESENT_VERSION) => usage(Transactions).guarded_value(GuardedCall::Reveal),
             Some(version) => usage(Transactions).guarded_value(GuardedCall::RevealVersion(*version)),
             None => usage(Transactions),
         };
@@ -231,6 +250,21 @@ requests! {
             token: Revision,
             wait_ms: u32,
         } => usage(Transactions);
+
+        /// Changes the versions or the metadata of a value.
+        Edit(change: Change, name: String, edit: ValueEdit) =>
+            setting(Transactions).guarded_value(GuardedCall::Edit(edit));
+
+        /// Reads a page of names in their order, with those of hidden values.
+        Names {
+            /// What the names begin with.
+            prefix: String,
+            /// The last name or folder that is left out.
+            after: Option<String>,
+            /// If it is false, all names with a slash after the prefix end there, and appear once, as a folder.
+            is_recursive: bool,
+            consistency: Consistency,
+        } => usage(Transactions);
     }
 }
 
@@ -247,6 +281,8 @@ impl ValueCall {
         match self {
             Self::Write { name, data, .. } => check_value(name, data.as_ref()),
             Self::Transact(_, transaction) => transaction.check(),
+            Self::Edit(_, name, edit) => edit.check(name),
+            Self::Names { prefix, after, .. } => bounds(prefix, after.as_deref(), &None),
             Self::Get { name, .. } | Self::Versions { name, .. } | Self::AwaitLock { name, .. } => {
                 check_value_name(name)
             }
@@ -270,6 +306,7 @@ impl ValueCall {
         match self {
             Self::Write { change, .. }
             | Self::Transact(change, _)
+            | Self::Edit(change, ..)
             | Self::GrantLease(change, _)
             | Self::EndLease(change, _) => Some(*change),
             _ => None,
@@ -289,6 +326,7 @@ impl ValueCall {
                 | Self::List { consistency: Consistency::Local, .. }
                 | Self::Range { consistency: Consistency::Local, .. }
                 | Self::Versions { consistency: Consistency::Local, .. }
+                | Self::Names { consistency: Consistency::Local, .. }
         )
     }
 

@@ -4,7 +4,9 @@ use super::{LOCK_NAME_MAX_BYTES, ValueCondition};
 use crate::SecretBytes;
 use keyraft_core::domain::Expiry;
 use keyraft_core::limits::{
-    TRANSACTION_MAX_BYTES, TRANSACTION_STEPS_MAX, VALUE_LIFE, VALUE_MAX_BYTES, VALUE_NAME_MAX_BYTES,
+    CUSTOM_METADATA_KEY_MAX_BYTES, CUSTOM_METADATA_KEYS_MAX, CUSTOM_METADATA_TEXT_MAX_BYTES,
+    EDITED_VERSIONS_MAX, TRANSACTION_MAX_BYTES, TRANSACTION_STEPS_MAX, VALUE_LIFE, VALUE_MAX_BYTES,
+    VALUE_NAME_MAX_BYTES, VALUE_VERSIONS_MAX,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -95,6 +97,15 @@ pub enum InvalidValue {
     NoLimit,
     #[error("the name of the lock has {0} bytes, and needs 1 to {LOCK_NAME_MAX_BYTES}")]
     LockName(usize),
+    #[error("max_versions is {0}, but a value keeps at most {VALUE_VERSIONS_MAX} versions")]
+    MaxVersions(u32),
+    #[error("a request names at most {EDITED_VERSIONS_MAX} versions")]
+    TooManyVersions,
+    #[error(
+        "custom_metadata has at most {CUSTOM_METADATA_KEYS_MAX} keys of 1 to {CUSTOM_METADATA_KEY_MAX_BYTES} bytes, each \
+         with a text of 1 to {CUSTOM_METADATA_TEXT_MAX_BYTES} bytes, and no control characters"
+    )]
+    CustomMetadata,
 }
 
 /// Checks that a value can have this name.

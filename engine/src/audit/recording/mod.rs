@@ -364,7 +364,7 @@ impl AuditLog {
 /// True for the result of a change of values that this member can [learn again](late_results) after a crash.
 fn is_kept_by_group(result: &ApiResult<Answer>) -> bool {
     let answer = result.as_ref().ok().and_then(value_answer);
-    matches!(answer, Some(ValueAnswer::Written(outcome)) if !matches!(outcome, ValueOutcome::NoLease(_)))
+    answer.and_then(ValueAnswer::outcome).is_some_and(|outcome| !matches!(outcome, ValueOutcome::NoLease(_)))
 }
 
 pub(super) fn member_principal(member: MemberId) -> String {

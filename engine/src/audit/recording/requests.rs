@@ -116,7 +116,7 @@ pub fn generates_key(request: &ClientRequest) -> bool {
 pub fn requested_value(request: &ClientRequest) -> Option<(String, Option<u32>)> {
     let call = group_request(request)?.values()?;
     if let ValueCall::Versions { name, version, .. } = call {
-        return Some((name.clone(), *version));
+        return Some((name.clone(), version.filter(|number| *number != keyraft_protocol::PRESENT_VERSION)));
     }
     let ValueCall::Get { name, .. } = call else { return None };
     Some((name.clone(), None))
@@ -186,7 +186,7 @@ pub fn add_answer(record: &mut Record, answer: &Answer) {
             record.outcome = Outcome::Refused;
             add_result(record, "exists", "not created: a name is in use");
         }
-    } else if let SlotAnswer::Values(ValueAnswer::Written(outcome)) = &reply.answer {
+    } else if let Some(outcome) = value_answer(answer).and_then(ValueAnswer::outcome) {
         values::add_outcome(record, outcome);
     } else if let SlotAnswer::Ticket(ticket) = &reply.answer
         && ticket.pin.is_none()

@@ -6,8 +6,9 @@ use super::requests::add_result;
 use crate::audit::chain::record::{Outcome, Record};
 use keyraft_core::domain::{ClientId, Expiry, LogIndex, RequestId, Revision, ValueOutcome};
 use keyraft_core::limits;
-use keyraft_protocol::{Transaction, ValueCall};
+use keyraft_protocol::{PRESENT_VERSION, Transaction, ValueCall, ValueEdit};
 
+const DELETE: &str = "value delete";
 pub(super) const REQUEST_ID: &str = "request_id";
 /// The number of a write in its transaction, from 1.
 pub(super) const WRITE: &str = "write";
@@ -29,6 +30,7 @@ fn describe_change(call: &ValueCall) -> Option<Record> {
     match call {
         ValueCall::Write { name, data, .. } => Some(write(name, data.as_ref().map(|_| Expiry::Never))),
         ValueCall::Transact(_, transaction) => describe_transaction(transaction),
+        ValueCall::Edit(_, name, edit) => Some(describe_edit(name, edit)),
         ValueCall::GrantLease(_, life_ms) => {
             Some(with_expiry(Record::new("lease grant"), Expiry::After(*life_ms)))
         }
@@ -38,6 +40,7 @@ fn describe_change(call: &ValueCall) -> Option<Record> {
         | ValueCall::Changes { .. }
         | ValueCall::Range { .. }
         | ValueCall::Versions { .. }
+        | ValueCall::Names { .. }
         | ValueCall::RenewLease(_)
         | ValueCall::AwaitLock { .. } => None,
     }
@@ -53,9 +56,33 @@ fn describe_transaction(transaction: &Transaction) -> Option<Record> {
     Some(Record { parts, ..whole.with("writes", transaction.writes.len()) })
 }
 
+fn describe_edit(name: &str, edit: &ValueEdit) -> Record {
+    let mut record = Record::new(&format!("value {}", edit.verb()));
+    record.set_label(name);
+    // Its size has not been checked yet.
+    let versions = edit.versions().iter().take(limits::EDITED_VERSIONS_MAX);
+    let name_of =
+        |number: &u32| if *number == PRESENT_VERSION { "present".into() } else { number.to_string() };
+    let mut details = vec![("versions", Some(Vec::from_iter(versions.map(name_of)).join(",")))];
+    if let ValueEdit::Configure(change) = edit {
+        details.extend([
+            ("max_versions", change.max_versions.map(|it| it.to_string())),
+            ("cas_required", change.cas_required.map(|it| it.to_string())),
+            ("delete_after_ms", change.delete_after_ms.map(|it| it.to_string())),
+        ]);
+    }
+    for (key, text) in details {
+        if let Some(text) = text.filter(|text| !text.is_empty()) {
+            record.add_detail(format!("{key} {text}"));
+            record.set(key, text);
+        }
+    }
+    record
+}
+
 /// `put` is None for a delete.
 fn write(name: &str, put: Option<Expiry>) -> Record {
-    let mut record = Record::new(if put.is_some() { "value put" } else { "value delete" });
+    let mut record = Record::new(if put.is_some() { "value put" } else { DELETE });
     record.set_label(name);
     with_expiry(record, put.unwrap_or_default())
 }
@@ -74,12 +101,20 @@ pub(super) fn add_outcome(record: &mut Record, outcome: &ValueOutcome) {
             record.objects.push(*object);
             add_revision(record, *revision);
         }
-        ValueOutcome::Absent => add_result(record, "absent", "there is no such value"),
+        ValueOutcome::Added { revision, object, version, .. } => {
+            record.objects.push(*object);
+            record.set("version", version);
+            add_revision(record, *revision);
+        }
+        ValueOutcome::Absent if record.action == DELETE => {
+            add_result(record, "absent", "there is no such value")
+        }
+        ValueOutcome::Absent => add_result(record, "absent", "there is nothing to change"),
         ValueOutcome::ConditionFailed(_) | ValueOutcome::Unmet { .. } => {
             record.outcome = Outcome::Refused;
             add_result(record, "differs", "the condition does not hold");
         }
-        // The end of a lease.
+        // An edit, or the end of a lease.
         ValueOutcome::Committed { revision, objects } if record.parts.is_empty() => {
             record.objects.extend(objects.iter().flatten());
             add_revision(record, *revision);

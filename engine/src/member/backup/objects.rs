@@ -4,7 +4,7 @@
 use super::VerifiedBackup;
 use crate::key_restore::is_lockable;
 use keyraft_core::domain::{
-    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Expiry, Generation, KeyAlgorithm, KeyFingerprint,
+    AttributeRecord, ContentKey, Envelope, EnvelopeContent, Generation, KeyAlgorithm, KeyFingerprint,
     LockedSmk, LockedSmkId, Name, NoFingerprint, ObjectClass, ObjectId, WrapAlgorithm, WrappedKey,
     list_recovery_keys,
 };
@@ -14,7 +14,7 @@ use keyraft_custody::ceremony::{AnswerError, envelope_key};
 use keyraft_custody::envelope::EnvelopeError;
 use keyraft_custody::key_restore::{RestoredObjects, TO_CREATE, TO_FIND};
 use keyraft_protocol::RestoreTarget;
-use keyraft_state::{Phase, State};
+use keyraft_state::{Hiding, Phase, State};
 use keyraft_token::{StoredSmk, Token, TokenError, TransferMode, fingerprint_without_token};
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub struct BackupObject {
     pub protected: bool,
     /// True if it was deleted, and still kept.
     pub deleted: bool,
-    /// True for a value with a lifetime or a lease.
+    /// True for a value with a lifetime or a lease, and for one whose present version is deleted or will be.
     pub expires: bool,
     /// Its attributes, and its wrapped key.
     pub content: EnvelopeContent,
@@ -101,7 +101,8 @@ impl VerifiedBackup {
                     .clone(),
                 protected,
                 deleted: state.object(name.object).is_none_or(|row| matches!(row.phase, Phase::Deleting(_))),
-                expires: state.data_object(name.object).is_some_and(|value| value.expiry != Expiry::Never),
+                expires: state.data_object(name.object).is_some_and(|value| value.expires())
+                    || state.earlier().hiding_of(name.object) != Hiding::Never,
                 content: content.clone(),
             });
             Ok(())

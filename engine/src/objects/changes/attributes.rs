@@ -4,6 +4,7 @@ use crate::context::{rejection_failure, token_failure, unexpected, unexpected_an
 use crate::objects::Objects;
 use crate::objects::call::{SlotError, SlotResult, by_operator};
 use crate::objects::session_objects::new_session_name;
+use crate::objects::values::versions::note_change;
 use crate::virtual_slot::{key_lock, kmip_change, template, visible};
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
@@ -214,7 +215,7 @@ impl Objects {
         let differs = swap.expected.is_some_and(|(a, expected)| old.record.attributes.get(&a) != expected);
         let (before, was_locked) = (old.record.clone(), old.locked_smk().is_some());
         let mut condition = self.unique_name(swap, old.record.bytes(A::LABEL), permit);
-        let (content, grows) = if let Some(client) = &swap.release_to {
+        let (mut content, grows) = if let Some(client) = &swap.release_to {
             let change = Change { request: request.id, watermark: request.watermark };
             let released = Box::pin(self.release_key(permit, change, name, old, client, swap.until));
             (self.cx.run_until(swap.until, released).await?, false)
@@ -232,6 +233,11 @@ impl Objects {
         let command = if differs {
             Command::CompareFailed { request, object, version: name.version }
         } else {
+            if let Some(value) = self.cx.state.read(|state| state.data_object(object))
+                && self.cx.supports(Feature::Transactions)
+            {
+                note_change(&mut content.record, &value, self.cx.clock.unix())?;
+            }
             let claim = Claim { record: &content.record, origin: Origin::Changed(&before) };
             permit.check_claim(claim)?;
             if claim.takes(A::LABEL) || claim.takes(A::ID) {

@@ -102,8 +102,7 @@ impl Objects {
         }
         let nonce = random_bytes().map_err(internal)?;
         let (objects, client) = self.cx.state.read(|state| {
-            let active =
-                state.objects().filter(|(id, _)| state.content_in(permit.partition(), *id).is_some());
+            let active = state.objects().filter(|(id, _)| state.stored_in(permit.partition(), *id).is_some());
             let objects: Vec<ObjectId> = active.map(|(id, _)| id).collect();
             (objects, ClientId { born: state.applied(), nonce: u64::from_be_bytes(nonce) })
         });

@@ -413,6 +413,12 @@ impl Creation {
             let excluded = self.check_key_type(record.algorithm.filter(|_| record.class.is_resident()))?;
             self.check_lock(permit.partition(), generation, content)?;
             set_token_attributes(&mut content.record, *id);
+            // The state continues the versions of a kept value.
+            if !matches!(origin, Origin::Kept)
+                && self.cx.supports(keyraft_core::domain::Feature::Transactions)
+            {
+                super::values::versions::note_creation(&mut content.record, self.cx.clock.unix())?;
+            }
             let name = ContentKey { object: *id, version: FIRST_VERSION, generation };
             self.seal(name, content, &excluded)
         });

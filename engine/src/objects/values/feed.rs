@@ -45,6 +45,18 @@ pub(super) struct View {
 }
 
 impl View {
+    /// Drops versions from the history. A value had another object before it was restored, and may have had another name.
+    fn withdraw(&mut self, versions: &BTreeSet<(ObjectId, u32)>) {
+        let named = versions.iter().filter_map(|(id, version)| {
+            self.index.name_of(*id).map(|(partition, name)| (*version, *partition, &**name))
+        });
+        let named = BTreeSet::from_iter(named);
+        self.history.withdraw(|name, holder| {
+            let DataObject { version, partition, .. } = holder.object;
+            versions.contains(&(holder.id(), version)) || named.contains(&(version, partition, name))
+        });
+    }
+
     fn first_unread(&self, partition: PartitionId) -> Option<ObjectId> {
         let (of, id) = *self.unread.range((partition, ObjectId(0))..).next()?;
         (of == partition).then_some(id)
@@ -180,11 +192,13 @@ impl Values {
     fn process_waiting(&self, view: &mut View) -> Result<(), NewGeneration> {
         while let Some(entry) = view.waiting.front() {
             let (index, mut updates, mut purged) = (entry.index, Vec::new(), Vec::new());
+            let mut withdrawn = BTreeSet::new();
             for change in &entry.changes {
                 match *change {
                     DataChange::Set(object) => updates.push(self.update_or_note(object, &mut view.unread)?),
                     DataChange::Deleted(id) => updates.push((id, None)),
                     DataChange::Purged(id) => purged.push(id),
+                    DataChange::Withdrawn(id, version) => _ = withdrawn.insert((id, version)),
                 }
             }
             view.waiting.pop_front();
@@ -201,6 +215,9 @@ impl Values {
             if !purged.is_empty() {
                 purged.sort_unstable();
                 view.history.purge(&purged);
+            }
+            if !withdrawn.is_empty() {
+                view.withdraw(&withdrawn);
             }
             view.history.trim();
         }
@@ -226,7 +243,7 @@ impl Values {
         let sealed = self.read_sealed(object.content)?;
         let record = self.open_value(&sealed)?;
         let bytes = u32::try_from(record.bytes(A::VALUE).len()).unwrap_or(u32::MAX);
-        let holder = Holder { object, bytes, sealed: Some(Arc::new(sealed)) };
+        let holder = Holder { object, bytes, sealed: Some(Arc::new(sealed)), is_withdrawn: false };
         Ok((holder.id(), value_name(&record).map(|name| (name.into(), holder))))
     }
 

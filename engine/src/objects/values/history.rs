@@ -105,6 +105,18 @@ impl History {
         }
     }
 
+    /// Drops the contents for which `is_withdrawn` holds. Their changes stay, so no watch ends.
+    pub fn withdraw(&mut self, is_withdrawn: impl Fn(&str, &Holder) -> bool) {
+        for events in self.0.values_mut() {
+            for Event { name, value, previous, .. } in &mut events.kept {
+                for holder in value.iter_mut().chain(previous).filter(|holder| is_withdrawn(name, holder)) {
+                    events.bytes -= holder.sealed_bytes();
+                    (holder.sealed, holder.is_withdrawn) = (None, true);
+                }
+            }
+        }
+    }
+
     /// The values that have changed since an entry, as they were after it. None if that is not known.
     pub fn undone(
         &self,

@@ -3,10 +3,11 @@
 //! PKCS#11 lets several objects have one label. The value is then a protected one if there is any, and otherwise the one
 //! that was written last. That follows from the state alone, so all members agree, also after a restart.
 
+use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId, PartitionId};
 use keyraft_core::limits::{VALUE_CACHE_MAX_BYTES, VALUE_PAGE_MAX, VALUE_PAGE_MAX_BYTES};
 use keyraft_protocol::NameRange;
-use keyraft_state::DataObject;
+use keyraft_state::{DataObject, Hiding, State};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -25,6 +26,8 @@ pub(super) struct Holder {
     pub bytes: u32,
     /// None if the cache had no room for it.
     pub sealed: Option<Arc<Sealed>>,
+    /// Only in the history: its version was deleted or destroyed since.
+    pub is_withdrawn: bool,
 }
 
 impl Holder {
@@ -34,6 +37,13 @@ impl Holder {
 
     pub fn sealed_bytes(&self) -> usize {
         self.sealed.as_ref().map_or(0, |sealed| sealed.envelope.sealed.len())
+    }
+
+    /// True for a content in the history that nobody may read any more. While it is the present one, only the log hides
+    /// it, so that a watch that skips it gets a later change.
+    pub fn is_gone(&self, state: &State, now: UnixMillis) -> bool {
+        let is_replaced = || state.data_object(self.id()).is_none_or(|it| it.index != self.object.index);
+        self.is_withdrawn || matches!(self.object.hiding, Hiding::At(due) if due <= now && is_replaced())
     }
 
     fn rank(&self) -> (bool, LogIndex, ObjectId) {
@@ -61,7 +71,43 @@ impl NameIndex {
         self.holders.get(&(partition, name.into())).map_or(&[], Vec::as_slice)
     }
 
-    /// The values in a range whose names follow `after`, in order.
+    /// The value with a name, unless it is hidden.
+    pub fn visible(&self, partition: PartitionId, name: &str) -> Option<&Holder> {
+        self.value(&(partition, name.into()))
+    }
+
+    pub fn name_of(&self, object: ObjectId) -> Option<&Name> {
+        self.names.get(&object)
+    }
+
+    /// See [`keyraft_protocol::ValueCall::Names`]. Each name and each folder takes one lookup, whatever it contains.
+    pub fn names<'a>(
+        &'a self,
+        (partition, prefix): (PartitionId, &'a str),
+        after: Option<&'a str>,
+        is_recursive: bool,
+    ) -> impl Iterator<Item = &'a str> + use<'a> {
+        let folder = move |name: &'a str| {
+            let slash = name.strip_prefix(prefix)?.find('/').filter(|_| !is_recursive)?;
+            Some(&name[..prefix.len() + slash + 1])
+        };
+        let next = move |last: Option<&'a str>| {
+            let start = match last.filter(|last| *last >= prefix).map(|last| (last, folder(last))) {
+                None => Bound::Included((partition, Arc::<str>::from(prefix))),
+                // '0' is the character after the slash.
+                Some((_, Some(folder))) => {
+                    Bound::Included((partition, format!("{}0", &folder[..folder.len() - 1]).into()))
+                }
+                Some((last, None)) => Bound::Excluded((partition, last.into())),
+            };
+            let ((of, name), _) = self.holders.range((start, Bound::Unbounded)).next()?;
+            let name: &'a str = name;
+            (*of == partition && name.starts_with(prefix)).then(|| folder(name).unwrap_or(name))
+        };
+        std::iter::successors(next(after), move |last| next(Some(*last)))
+    }
+
+    /// The values in a range whose names follow `after`, in order, without the hidden ones.
     pub fn values<'a>(
         &'a self,
         partition: PartitionId,
@@ -73,9 +119,9 @@ impl NameIndex {
             None => Bound::Included((partition, names.start().into())),
         };
         let later = self.holders.range((start, Bound::Unbounded));
-        later
-            .take_while(move |((of, name), _)| *of == partition && names.contains(name))
-            .filter_map(|((_, name), holders)| Some((name, holders.first()?)))
+        later.take_while(move |((of, name), _)| *of == partition && names.contains(name)).filter_map(
+            |((_, name), holders)| Some((name, holders.first().filter(|it| !it.object.is_hidden())?)),
+        )
     }
 
     /// Applies the updates of one entry. Returns the values that have changed, before and after it, in the order of their
@@ -113,11 +159,11 @@ impl NameIndex {
 
     /// The value with the name of an object, if that is another object.
     pub fn value_in_front_of(&self, object: ObjectId) -> Option<ObjectId> {
-        Some(self.value(self.names.get(&object)?)?.id()).filter(|value| *value != object)
+        Some(self.holders.get(self.names.get(&object)?)?.first()?.id()).filter(|value| *value != object)
     }
 
     fn value(&self, name: &Name) -> Option<&Holder> {
-        self.holders.get(name)?.first()
+        self.holders.get(name)?.first().filter(|holder| !holder.object.is_hidden())
     }
 
     fn remove(&mut self, id: ObjectId) {
@@ -169,8 +215,9 @@ pub(super) mod tests {
             index: LogIndex(index),
             version: 1,
             expiry: Default::default(),
+            hiding: Hiding::Never,
         };
-        Holder { object, bytes: 0, sealed: Some(Arc::new(sealed)) }
+        Holder { object, bytes: 0, sealed: Some(Arc::new(sealed)), is_withdrawn: false }
     }
 
     fn set(name: &str, holder: Holder) -> Update {
@@ -224,6 +271,23 @@ pub(super) mod tests {
         assert_eq!(list("", Some("b/1")), ["b/2", "c"]);
         assert_eq!(list("b/", Some("")), ["b/1", "b/2"]);
         assert_eq!(list("b/", Some("b/2")), [""; 0]);
+    }
+
+    #[test]
+    fn hidden_value_is_deleted_for_watches_but_keeps_its_name() {
+        let mut index = NameIndex::default();
+        let all = ["d/b", "d/b-", "d/b/c", "d/b/d/e", "d/b0", "d/ä/x", "e"];
+        index.apply(all.into_iter().zip(1..).map(|(name, id)| set(name, holder(id, 1, 1))).collect());
+        let mut hidden = holder(1, 1, 1);
+        hidden.object.hiding = Hiding::Hidden;
+        assert_eq!(apply(&mut index, vec![set("d/b", hidden)]), ["d/b=0"]);
+        assert_eq!(index.values(HOME, &NameRange::Prefix(String::new()), None).count(), 6);
+        let names =
+            |prefix, after, is_recursive| Vec::from_iter(index.names((HOME, prefix), after, is_recursive));
+        assert_eq!(names("d/", None, false), ["d/b", "d/b-", "d/b/", "d/b0", "d/ä/"]);
+        assert_eq!(names("d/", Some("d/b/"), false), ["d/b0", "d/ä/"]);
+        assert_eq!(names("d/b/", Some("a"), true), ["d/b/c", "d/b/d/e"]);
+        assert_eq!(names("", None, false), ["d/", "e"]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyraft_core::clock::BootTime;
+use keyraft_core::clock::{BootTime, UnixMillis};
 use keyraft_core::domain::{Expiry, LogIndex, PartitionId, Revision, ValueLeaseId, ValueOutcome};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
@@ -104,7 +104,7 @@ fn turn_of(
     token: Revision,
 ) -> LockTurn {
     let is_own = |own: &DataObject| state.revisions().at(own.index) == token;
-    let own = index.holders(partition, name).first().map(|own| own.object).filter(is_own);
+    let own = index.visible(partition, name).map(|own| own.object).filter(is_own);
     let Some((own, lock)) = own.and_then(|own| Some((own, contended_lock(name, own.expiry)?))) else {
         return LockTurn::Lost;
     };
@@ -182,31 +182,37 @@ impl Values {
         }
     }
 
-    /// Measures the time of all leases, and at the primary ends those that are due.
+    /// Measures the time of all leases, and at the primary ends those that are due, and hides the values whose versions are.
     pub async fn expire_leases(self: Arc<Self>) {
         loop {
+            let at = self.cx.clock.unix();
             let due = self.cx.state.read(|state| {
                 let (mut deadlines, now) = (self.deadlines.lock(), self.lease_time());
                 deadlines.note_renewals(state, now);
-                if state.leases().count() > 0 && self.cx.leads() {
-                    deadlines.due(state, now)
-                } else {
-                    Vec::new()
-                }
+                let hides = state.due_to_hide(at).next().is_some();
+                let due = ((hides || state.leases().count() > 0) && self.cx.leads())
+                    .then(|| deadlines.due(state, now));
+                due.filter(|due| hides || !due.is_empty())
             });
-            if due.is_empty() || !self.expire(due).await {
-                next_tick(LEASE_CHECK_INTERVAL).await;
+            if let Some(due) = due
+                && self.expire(at, due).await
+            {
+                continue;
             }
+            next_tick(LEASE_CHECK_INTERVAL).await;
         }
     }
 
     /// False if it has to be repeated.
-    async fn expire(&self, due: Vec<(ValueLeaseId, LogIndex)>) -> bool {
+    async fn expire(&self, at: UnixMillis, due: Vec<(ValueLeaseId, LogIndex)>) -> bool {
         let partitions: BTreeMap<_, _> = self.cx.state.read(|state| {
-            let values = due.iter().flat_map(|(lease, _)| state.leases().values_of(*lease));
+            let values = due
+                .iter()
+                .flat_map(|(lease, _)| state.leases().values_of(*lease))
+                .chain(state.due_to_hide(at));
             values.map(|value| (value, state.partitions().placement(value).partition)).collect()
         });
-        let proposal = self.cx.propose(Command::ExpireLeases(self.cx.clock.unix(), due));
+        let proposal = self.cx.propose(Command::ExpireLeases(at, due));
         match self.cx.run_until(self.cx.clock.now() + limits::OVERALL, Box::pin(proposal)).await {
             Ok(CommandResult::Request(RequestState::Value(ValueOutcome::Committed { objects, .. }))) => {
                 let placed = |value| Some((*partitions.get(&value)?, value));

@@ -34,14 +34,22 @@
 //! and the audit log of any other call. Its position is a revision and a name, because one entry can change more values
 //! than fit into an answer.
 //!
+//! **A secret of OpenBao's KV is a value.** Its settings, and the times and states of its versions, are an attribute of its
+//! present envelope (`versions`). So they are encrypted, follow the value through restores and rotations, and cost a write
+//! no second object. An edit replaces that envelope, and tells the state only what it has to enforce. The primary also
+//! merges a patch, because a read and a conditional put at a follower would lose every race against the primary's callers.
+//!
 //! **Concurrent reads share a read index,** but only one that was requested after they arrived. Their audit records are
 //! deferred unless `audit_full` is `stop`, because a disk sync would take longer than the read.
 
+mod edits; // the next envelope of a value
 mod feed; // keeps the index and the history up to date
 mod history; // the recent changes (pure)
 mod index; // the objects by name (pure)
 mod leases; // expiry and locks
+mod patch; // JSON merge patches (pure)
 mod reads; // get, list and earlier contents
+pub(super) mod versions; // the metadata of a value and its versions (pure)
 mod watches; // the changes after a position
 mod writes; // transactions
 
@@ -49,12 +57,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cryptoki_sys::CKR_FUNCTION_REJECTED;
-use keyraft_core::domain::{ObjectId, PartitionId};
+use keyraft_core::domain::{ObjectId, PartitionId, ValueOutcome};
 use keyraft_core::limits;
 use keyraft_policy::Permit;
 use keyraft_policy::key_uses::may_see_private;
 use keyraft_protocol::{
     ApiError, ApiResult, FailureKind, NameRange, SlotCall, Transaction, ValueAnswer, ValueCall,
+    ValueCondition,
 };
 use keyraft_state::Author;
 use parking_lot::Mutex;
@@ -125,7 +134,8 @@ impl Values {
                 }
                 // Its sender could make a condition on another name hold right after this check.
                 ValueCall::Transact(_, transaction) => written(transaction, false),
-                ValueCall::Get { name, .. } | ValueCall::Versions { name, .. } => {
+                ValueCall::Get { name, .. } => vec![view.index.visible(partition, name).map(Holder::id)],
+                ValueCall::Versions { name, .. } | ValueCall::Edit(_, name, _) => {
                     vec![value(view.index.holders(partition, name))]
                 }
                 ValueCall::EndLease(_, lease)
@@ -183,7 +193,8 @@ impl Values {
                 let request = self.keyring.request_context(change.request, change.watermark, &parameters)?;
                 let transaction = &single(name, data.as_ref(), *condition);
                 ValueAnswer::Written(
-                    self.write(&Write { request, transaction, is_single: true, permit }, until).await?,
+                    self.write(&Write { request, transaction, is_single: true, edit: None, permit }, until)
+                        .await?,
                 )
             }
             ValueCall::Transact(change, transaction) => {
@@ -193,9 +204,28 @@ impl Values {
                     &(partition, transaction),
                 )?;
                 ValueAnswer::Written(
-                    self.write(&Write { request, transaction, is_single: false, permit }, until).await?,
+                    self.write(&Write { request, transaction, is_single: false, edit: None, permit }, until)
+                        .await?,
                 )
             }
+            ValueCall::Edit(change, name, edit) => {
+                let parameters = (partition, name, edit, "edit");
+                let request = self.keyring.request_context(change.request, change.watermark, &parameters)?;
+                let transaction = &single(name, None, ValueCondition::Always);
+                let write = Write { request, transaction, is_single: false, edit: Some(edit), permit };
+                let outcome = self.write(&write, until).await?;
+                // The change has happened, so nothing may fail it now.
+                let custom = match outcome {
+                    ValueOutcome::Added { .. } => {
+                        self.custom_metadata(partition, name).await.unwrap_or_default()
+                    }
+                    _ => Default::default(),
+                };
+                ValueAnswer::Edited(outcome, custom)
+            }
+            &ValueCall::Names { ref prefix, ref after, is_recursive, consistency } => ValueAnswer::Names(
+                self.list_names(permit, (prefix, after.as_deref()), is_recursive, consistency).await?,
+            ),
             ValueCall::GrantLease(change, life_ms) => {
                 ValueAnswer::Written(self.grant_lease(change, *life_ms, permit).await?)
             }
@@ -207,7 +237,7 @@ impl Values {
                 ValueAnswer::Value(self.get(partition, name, *consistency).await?)
             }
             ValueCall::Versions { name, version, consistency } => {
-                ValueAnswer::Versions(self.versions(permit, name, *version, *consistency).await?)
+                ValueAnswer::Versions(self.versions(permit, name, *version, *consistency).await?.into())
             }
             &ValueCall::List { ref prefix, ref after, with_data, consistency } => {
                 let (names, after) = (&NameRange::Prefix(prefix.clone()), after.as_ref());

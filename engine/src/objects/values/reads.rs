@@ -1,22 +1,27 @@
 //! Gets and lists values, and reads their earlier contents.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keyraft_core::domain::{AttributeRecord, AttributeType as A, Expiry, Feature, LogIndex, PartitionId};
+use keyraft_core::domain::{
+    AttributeRecord, AttributeType as A, Expiry, Feature, IsolatedService, LogIndex, PartitionId,
+    VersionState,
+};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_policy::Permit;
 use keyraft_policy::names::value_name;
 use keyraft_protocol::{
-    ApiError, ApiResult, Consistency, FailureKind, ListedValue, NameRange, Position, SecretBytes, Value,
-    ValueAnswer, ValueDetails, ValuePage, ValueVersion,
+    ApiError, ApiResult, Consistency, FailureKind, ListedValue, NamePage, NameRange, PRESENT_VERSION,
+    Position, SecretBytes, Value, ValueAnswer, ValueDetails, ValueHistory, ValuePage, ValueVersion,
 };
-use keyraft_state::State;
 use keyraft_state::store::Checkpoint;
+use keyraft_state::{Hiding, State};
 
 use super::Values;
 use super::feed::View;
 use super::index::{Holder, page};
+use super::versions::Versions;
 
 /// The request for a page.
 pub(super) struct Listing<'a> {
@@ -77,23 +82,32 @@ impl Values {
         ValueDetails { version: object.version, expiry: object.expiry, left_ms: self.left_ms(state, object) }
     }
 
-    /// Waits until this member may answer a read. A linearizable one needs neither its token nor a lease.
-    async fn wait_readable(&self, consistency: Consistency, defect: Mutant) -> ApiResult<()> {
-        match consistency {
-            Consistency::Linearizable if mutant::is_on(defect) => Ok(()),
-            Consistency::Linearizable => self.quorum.share_confirmed_index(limits::FIND_WAIT).await.map(drop),
-            Consistency::Local => self.serving.check_may_answer(),
+    /// Waits until this member may answer a read. A linearizable one needs neither its token nor a lease. True if a quorum
+    /// has confirmed its state.
+    async fn wait_readable(&self, consistency: Consistency, defect: Mutant) -> ApiResult<bool> {
+        let patience = match consistency {
+            Consistency::Local => return self.serving.check_may_answer().map(|()| false),
+            _ if mutant::is_on(defect) => return Ok(true),
+            Consistency::Linearizable => limits::FIND_WAIT,
+            // Long enough for an election. It counts from the loss of the primary, so later reads do not wait.
+            Consistency::Available => limits::QUORUM_WAIT,
+        };
+        let serves =
+            || self.cx.state.read(|state| state.options().isolated_service) == IsolatedService::Serve;
+        match self.quorum.share_confirmed_index(patience).await {
+            Err(failure)
+                if consistency == Consistency::Available
+                    && failure.kind == FailureKind::NoQuorum
+                    && serves() =>
+            {
+                self.serving.check_may_answer().map(|()| false)
+            }
+            confirmed => confirmed.map(|_| true),
         }
     }
 
-    /// A value, and the state that has it.
-    async fn find(
-        &self,
-        partition: PartitionId,
-        name: &str,
-        consistency: Consistency,
-    ) -> ApiResult<Option<(Holder, Arc<Checkpoint>)>> {
-        self.wait_readable(consistency, Mutant::GetWithoutReadIndex).await?;
+    /// A value, also a hidden one, and the state that has it.
+    async fn find(&self, partition: PartitionId, name: &str) -> ApiResult<Option<(Holder, Arc<Checkpoint>)>> {
         self.read_view(partition, |view, live| {
             Some((view.index.holders(partition, name).first()?.clone(), live.clone()))
         })
@@ -106,8 +120,29 @@ impl Values {
         name: &str,
         consistency: Consistency,
     ) -> ApiResult<Option<Value>> {
-        let Some((holder, live)) = self.find(partition, name, consistency).await? else { return Ok(None) };
+        self.wait_readable(consistency, Mutant::GetWithoutReadIndex).await?;
+        let Some((holder, live)) = self.find(partition, name).await? else { return Ok(None) };
+        if self.is_deleted(&holder) {
+            return Ok(None);
+        }
         Ok(Some(self.value_of(&live.state, &holder, &self.record_of(&live.state, &holder)?)))
+    }
+
+    /// Without a quorum, no entry hides a value whose time has come.
+    fn is_deleted(&self, holder: &Holder) -> bool {
+        holder.object.is_hidden()
+            || matches!(holder.object.hiding, Hiding::At(due) if due <= self.cx.clock.unix())
+    }
+
+    /// Empty if there is no such value.
+    pub(super) async fn custom_metadata(
+        &self,
+        partition: PartitionId,
+        name: &str,
+    ) -> ApiResult<BTreeMap<String, String>> {
+        let Some((holder, live)) = self.find(partition, name).await? else { return Ok(BTreeMap::new()) };
+        let record = self.record_of(&live.state, &holder)?;
+        Ok(Versions::of(&record, &holder.object, self.cx.clock.unix())?.metadata.custom)
     }
 
     /// All versions without their contents, or the `wanted` one with it.
@@ -117,40 +152,71 @@ impl Values {
         name: &str,
         wanted: Option<u32>,
         consistency: Consistency,
-    ) -> ApiResult<Vec<ValueVersion>> {
-        let Some((holder, live)) = self.find(permit.partition(), name, consistency).await? else {
-            return Ok(Vec::new());
+    ) -> ApiResult<ValueHistory> {
+        let is_confirmed = self.wait_readable(consistency, Mutant::GetWithoutReadIndex).await?;
+        let Some((holder, live)) = self.find(permit.partition(), name).await? else {
+            return Ok(ValueHistory { is_confirmed, ..ValueHistory::default() });
         };
         let (state, object) = (&live.state, holder.id());
-        let earlier = state.earlier().of(object).rev().map(|row| (row.version, row.written, Some(row)));
+        let present_record = self.record_of(state, &holder)?;
+        let all = Versions::of(&present_record, &holder.object, self.cx.clock.unix())?;
+        let wanted = wanted.map(|number| if number == PRESENT_VERSION { all.present } else { number });
         let mut versions = Vec::new();
-        for (version, written, earlier) in
-            [(holder.object.version, holder.object.index, None)].into_iter().chain(earlier)
+        for (version, mut metadata) in all.iter().filter(|(number, _)| wanted.is_none_or(|it| it == *number))
         {
-            if wanted.is_some_and(|wanted| wanted != version) {
-                continue;
-            }
-            let record = earlier
-                .map_or_else(|| self.record_of(state, &holder), |row| self.keyring.record(row.content))?;
+            let is_present = version == all.present;
+            let earlier = state.earlier().of(object).find(|row| row.version == version);
+            let earlier_record = earlier.map(|row| self.keyring.record(row.content)).transpose()?;
             // The module can turn another data object into a value, and rename one.
-            if value_name(&record).is_some_and(|name| permit.reads_value(name)) {
-                let bytes = u32::try_from(record.bytes(A::VALUE).len()).unwrap_or(u32::MAX);
-                let (revision, replaced) = (state.revisions().at(written), earlier.map(|row| row.replaced));
-                let details = match earlier {
-                    None => self.details_of(state, &holder),
-                    Some(_) => ValueDetails { version, expiry: Expiry::Never, left_ms: None },
-                };
-                versions.push(ValueVersion {
-                    details,
-                    revision,
-                    object,
-                    replaced,
-                    bytes,
-                    data: wanted.map(|_| data_of(&record)),
-                });
+            let record = earlier_record
+                .as_ref()
+                .filter(|record| value_name(record).is_some_and(|name| permit.reads_value(name)));
+            let record = record.or(is_present.then_some(&present_record));
+            match record {
+                Some(_) => {}
+                None if all.metadata.is_secret => metadata.state = VersionState::Destroyed,
+                None => continue,
             }
+            let (written, replaced) =
+                earlier.map_or((holder.object.index, holder.object.index), |row| (row.written, row.replaced));
+            versions.push(ValueVersion {
+                details: match is_present {
+                    true => self.details_of(state, &holder),
+                    false => ValueDetails { version, expiry: Expiry::Never, left_ms: None },
+                },
+                revision: state.revisions().at(written),
+                object,
+                replaced: (!is_present).then_some(replaced),
+                bytes: record.map_or(0, |it| u32::try_from(it.bytes(A::VALUE).len()).unwrap_or(u32::MAX)),
+                metadata,
+                data: record
+                    .filter(|_| wanted.is_some() && metadata.state == VersionState::Readable)
+                    .map(data_of),
+            });
         }
-        Ok(versions)
+        let (present, oldest) = (all.present, all.oldest());
+        Ok(ValueHistory { metadata: Some(all.metadata), present, oldest, versions, is_confirmed })
+    }
+
+    pub(super) async fn list_names(
+        &self,
+        permit: &Permit<'_>,
+        (prefix, after): (&str, Option<&str>),
+        is_recursive: bool,
+        consistency: Consistency,
+    ) -> ApiResult<NamePage> {
+        let is_confirmed = self.wait_readable(consistency, Mutant::ListWithoutReadIndex).await?;
+        self.read_view(permit.partition(), |view, _| {
+            let all = view.index.names((permit.partition(), prefix), after, is_recursive);
+            let (names, following) =
+                page(all.filter(|name| permit.lists_name(name)), usize::MAX, |name| name.len());
+            NamePage {
+                names: names.into_iter().map(String::from).collect(),
+                has_more: following.is_some(),
+                is_confirmed,
+            }
+        })
+        .await
     }
 
     pub(super) async fn list(&self, partition: PartitionId, listing: &Listing<'_>) -> ApiResult<ValueAnswer> {
@@ -185,6 +251,13 @@ impl Values {
             has_more.then(|| Position { revision, name: rows.last().map(|(name, _)| name.to_string()) });
         let mut values = Vec::with_capacity(rows.len());
         for (name, holder) in rows.into_iter().skip(mutant::is_on(Mutant::OmitListedValue).into()) {
+            if listing.with_data && holder.is_gone(state, self.cx.clock.unix()) {
+                return Ok(ValueAnswer::TooOld(revision));
+            }
+            // Without a quorum, no entry hides it.
+            if listing.consistency == Consistency::Local && self.is_deleted(&holder) {
+                continue;
+            }
             let is_replaced =
                 || state.data_object(holder.id()).is_none_or(|now| now.index != holder.object.index);
             let data = match listing.with_data.then(|| self.record_of(state, &holder)).transpose() {

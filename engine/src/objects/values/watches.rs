@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::LogIndex;
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
@@ -34,7 +35,7 @@ pub(super) struct Wait {
 
 /// A page of the changes after a position, and the entry of the change that follows it. None if some may be missing.
 fn events_after(
-    (view, state): (&View, &State),
+    (view, state, now): (&View, &State, UnixMillis),
     permit: &Permit<'_>,
     prefix: &str,
     (index, name): (LogIndex, Option<&str>),
@@ -48,6 +49,8 @@ fn events_after(
                 .all(|(other, holder)| !follows(holder.object.index, Some(other), index, name));
         return is_unchanged.then(Default::default);
     };
+    // A later change of the same name follows each of these.
+    let events = events.filter(|event| !event.value.as_ref().is_some_and(|value| value.is_gone(state, now)));
     let bytes =
         |event: &Event| event.name.len() + event.value.as_ref().map_or(0, |value| value.bytes as usize);
     let events = events.filter(|event| event.name.starts_with(prefix) && permit.reads_value(&event.name));
@@ -129,8 +132,12 @@ impl Values {
                     // No group has revision 0, and it precedes those of all.
                     match state.revisions().index_of(*revision).or((revision.0 == 0).then_some(LogIndex(0))) {
                         Some(index) if index <= state.applied() => {
-                            let events =
-                                events_after((view, state), permit, prefix, (index, name.as_deref()));
+                            let events = events_after(
+                                (view, state, self.cx.clock.unix()),
+                                permit,
+                                prefix,
+                                (index, name.as_deref()),
+                            );
                             events.ok_or(ValueAnswer::TooOld(*revision))
                         }
                         _ => Err(ValueAnswer::Foreign(*revision)),

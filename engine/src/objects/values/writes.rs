@@ -5,31 +5,24 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use futures::FutureExt;
-use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, ContentKey, EnvelopeContent, Expiry, Generation, ObjectClass,
-    PartitionId, Revision, ValueOutcome, Version,
-};
+use keyraft_core::domain::{Expiry, PartitionId, Revision, ValueOutcome};
 use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_custody::envelope::EnvelopeKey;
-use keyraft_policy::key_uses::may_touch;
-use keyraft_policy::names::Origin;
-use keyraft_policy::{ObjectFlags, Permit};
+use keyraft_policy::Permit;
 use keyraft_protocol::{
-    ApiError, ApiResult, FailureKind, SecretBytes, Transaction, ValueCondition, ValuePut,
+    ApiError, ApiResult, FailureKind, SecretBytes, Transaction, ValueCondition, ValueEdit, ValuePut,
 };
-use keyraft_state::command::FIRST_VERSION;
 use keyraft_state::{
-    Command, CommandResult, NewObject, ObjectChange, Rejection, RequestContext, RequestState, State,
-    ValueAction, ValueStep, ValueTransaction, ValueWrite,
+    Command, CommandResult, ObjectChange, Rejection, RequestContext, RequestState, State, ValueAction,
+    ValueStep, ValueTransaction, ValueWrite,
 };
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 
 use super::Values;
+use super::edits::Target;
 use super::index::{Holder, NameIndex};
-use crate::context::{internal, quoted_label, rejection_failure, unexpected};
-use crate::objects::creation::plan::set_token_attributes;
-use crate::virtual_slot::template::{self, ImportedObject};
+use crate::context::{rejection_failure, unexpected};
 
 /// A transaction with its request.
 pub(super) struct Write<'a> {
@@ -37,6 +30,8 @@ pub(super) struct Write<'a> {
     pub transaction: &'a Transaction,
     /// True for a put or a delete by itself, which has the outcomes and the entry of release 0.3.0.
     pub is_single: bool,
+    /// It takes the place of the only write, of which just the name counts.
+    pub edit: Option<&'a ValueEdit>,
     pub permit: &'a Permit<'a>,
 }
 
@@ -59,7 +54,11 @@ impl Found {
     pub fn of(index: &NameIndex, partition: PartitionId, transaction: &Transaction) -> Self {
         let holders = |name: &String| index.holders(partition, name);
         Self {
-            checked: transaction.conditions.iter().map(|(name, _)| holders(name).first().cloned()).collect(),
+            checked: transaction
+                .conditions
+                .iter()
+                .map(|(name, _)| index.visible(partition, name).cloned())
+                .collect(),
             written: transaction.writes.iter().map(|(name, _)| holders(name).to_vec()).collect(),
         }
     }
@@ -76,6 +75,18 @@ impl Found {
             };
             (!condition.holds_for(current) && !mutant::is_on(defect())).then(|| (at, current.map(|it| it.0)))
         })
+    }
+
+    /// The same for the `cas` of an edit, for which a hidden value counts too. A patch of no value is not compared.
+    fn unmet_cas(&self, state: &State, edit: &ValueEdit) -> Option<(u16, Option<Revision>)> {
+        let value = self.written.first()?.first().map(|holder| holder.object);
+        let expected = match edit {
+            ValueEdit::Put { cas, .. } => (*cas)?,
+            ValueEdit::Patch { cas, .. } if value.is_some() => (*cas)?,
+            _ => return None,
+        };
+        let differs = value.map_or(0, |value| value.version) != expected;
+        differs.then(|| (0, value.map(|value| state.revisions().at(value.index))))
     }
 }
 
@@ -97,6 +108,9 @@ fn single_entry(mut decided: ValueTransaction) -> ObjectChange {
     }
     let action = match decided.steps.map(|mut steps| steps.pop()) {
         Err(outcome) => ValueAction::Nothing(outcome),
+        Ok(Some(step @ (_, ValueStep::Edit(_)))) => {
+            return ObjectChange::Transact(ValueTransaction { steps: Ok(vec![step]), ..decided });
+        }
         Ok(Some((_, ValueStep::Put(new, _)))) => ValueAction::Put(new),
         Ok(Some((_, ValueStep::Delete(object)))) => ValueAction::Delete(vec![object], at),
         Ok(Some((_, ValueStep::Absent)) | None) => ValueAction::Nothing(ValueOutcome::Absent),
@@ -117,21 +131,20 @@ pub(super) fn outcome_of(result: CommandResult) -> ApiResult<ValueOutcome> {
     }
 }
 
-/// A delete or an expiry would either destroy objects that no listing has shown, or leave an earlier content as the value.
-fn several_holders(name: &str, count: usize, value: &Holder, hidden: &Holder) -> ApiError {
-    let text = format!(
-        "nothing was changed, because {count} data objects have the name {}, and only object {} is the value: delete \
-         the others first, as with 'keyraft key delete id:{}'",
-        quoted_label(name),
-        value.id(),
-        hidden.id()
-    );
-    ApiError::new(FailureKind::Refused, text)
-}
-
 impl Values {
     /// The result of a write, now or from an earlier attempt. Nothing is proposed after `until`.
     pub(super) async fn write(&self, write: &Write<'_>, until: Instant) -> ApiResult<ValueOutcome> {
+        Ok(match self.commit(write, until).await? {
+            // The put of a secret needs the longer form of an entry.
+            ValueOutcome::Committed { revision, objects } if write.is_single => {
+                let object = objects.into_iter().flatten().next();
+                object.map_or(ValueOutcome::Absent, |object| ValueOutcome::Changed { revision, object })
+            }
+            outcome => outcome,
+        })
+    }
+
+    async fn commit(&self, write: &Write<'_>, until: Instant) -> ApiResult<ValueOutcome> {
         for _ in 0..limits::SUPERSEDED_TRIES {
             let decided = self.cx.run_until(until, Box::pin(self.decide_write(write))).await;
             // An earlier attempt may have ended during the wait, and what it has done may refuse this one.
@@ -169,10 +182,10 @@ impl Values {
     /// Looks the names up, and makes the entry.
     async fn decide_write(
         &self,
-        &Write { transaction, permit, .. }: &Write<'_>,
+        &Write { transaction, permit, edit, .. }: &Write<'_>,
     ) -> ApiResult<(Turn<'_>, ValueTransaction)> {
         let (partition, Transaction { conditions, writes }) = (permit.partition(), transaction);
-        let generation = match writes.iter().any(|(_, put)| put.is_some()) {
+        let generation = match edit.is_some() || writes.iter().any(|(_, put)| put.is_some()) {
             true => self.keyring.writable_generation().await?,
             false => self.keyring.wait_for_generation(State::generation).await?,
         };
@@ -187,27 +200,44 @@ impl Values {
         if state.generation() < Some(generation) {
             return Err(rejection_failure(&Rejection::StaleGeneration(generation)));
         }
-        let only_puts = writes.iter().all(|(_, put)| put.is_some());
-        let steps = match found.unmet(state, transaction) {
+        let (at, only_puts) =
+            (self.cx.clock.unix(), edit.is_some() || writes.iter().all(|(_, put)| put.is_some()));
+        let unmet = edit.map_or_else(|| found.unmet(state, transaction), |edit| found.unmet_cas(state, edit));
+        let steps = match unmet {
             Some((condition, current)) => Err(ValueOutcome::Unmet { condition, current }),
             None => {
                 let mut steps = Vec::with_capacity(writes.len());
-                for ((write, holders), bucket) in writes.iter().zip(&found.written).zip(written) {
-                    let mut step = self.decide_step(state, write, holders, permit, generation).await?;
+                for (((name, put), holders), bucket) in writes.iter().zip(&found.written).zip(written) {
+                    let target = Target { state, name, holders, permit, generation, now: at };
+                    let step = match (edit, put, holders.first()) {
+                        (Some(edit), ..) => self.decide_edit(target, edit).await?,
+                        (None, Some(put), _) => {
+                            let has_condition =
+                                conditions.iter().any(|(other, it)| other == name && it.names_a_version());
+                            self.decide_put(target, put, has_condition).await?
+                        }
+                        (None, None, None) => ValueStep::Absent,
+                        (None, None, Some(value)) => {
+                            target.check_may_remove(&self.record_of(state, value)?)?;
+                            ValueStep::Delete(value.id())
+                        }
+                    };
                     // A refusal here spares the log an entry. Only the state knows how much room deletions make.
-                    if let ValueStep::Put(new @ NewObject { owner: Some(_), .. }, _) = &mut step
-                        && only_puts
-                    {
-                        self.quotas.assign_owner(std::slice::from_mut(new), &permit.author())?;
+                    if let Some(new) = step.stored().filter(|new| only_puts && new.owner.is_some()) {
+                        self.quotas.check_room(std::slice::from_ref(new), &permit.author())?;
                     }
                     steps.push((bucket, step));
                 }
-                Ok(steps)
+                let changes_nothing = edit.is_some() && matches!(steps[..], [(_, ValueStep::Absent)]);
+                if changes_nothing { Err(ValueOutcome::Absent) } else { Ok(steps) }
             }
         };
-        let expiring = found.checked.iter().flatten().filter(|value| value.object.expiry != Expiry::Never);
-        let (expiring, at) = (expiring.map(Holder::id).collect(), self.cx.clock.unix());
-        let is_unconditional = only_puts && conditions.iter().all(|(_, it)| *it == ValueCondition::Always);
+        let expiring =
+            found.checked.iter().flatten().filter(|value| value.object.expires()).map(Holder::id).collect();
+        let is_unconditional = match edit {
+            Some(edit) => matches!(edit, ValueEdit::Put { cas: None, .. }),
+            None => only_puts && conditions.iter().all(|(_, it)| *it == ValueCondition::Always),
+        };
         Ok((
             turn,
             ValueTransaction {
@@ -235,98 +265,6 @@ impl Values {
             }
         }
         turn
-    }
-
-    async fn decide_step(
-        &self,
-        state: &State,
-        (name, put): &(String, Option<ValuePut>),
-        holders: &[Holder],
-        permit: &Permit<'_>,
-        generation: Generation,
-    ) -> ApiResult<ValueStep> {
-        Ok(match (put, holders) {
-            (Some(put), [value, hidden, ..]) if put.expiry != Expiry::Never && !value.object.protected => {
-                return Err(several_holders(name, holders.len(), value, hidden));
-            }
-            (Some(put), []) => {
-                ValueStep::Put(self.first_version(name, &put.data, permit, generation).await?, put.expiry)
-            }
-            (Some(put), [value, ..]) => {
-                ValueStep::Put(self.next_version(state, value, put, permit, generation)?, put.expiry)
-            }
-            (None, []) => ValueStep::Absent,
-            (None, [value, others @ ..]) => {
-                may_touch(&ObjectFlags::of(&self.record_of(state, value)?), A::DESTROYABLE, permit)?;
-                // The log refuses a protected value, which deleting the others would not change.
-                if let Some(hidden) = others.first().filter(|_| !value.object.protected) {
-                    return Err(several_holders(name, holders.len(), value, hidden));
-                }
-                ValueStep::Delete(value.id())
-            }
-        })
-    }
-
-    async fn first_version(
-        &self,
-        name: &str,
-        data: &SecretBytes,
-        permit: &Permit<'_>,
-        generation: Generation,
-    ) -> ApiResult<NewObject> {
-        let template = [
-            (A::CLASS, V::Number(ObjectClass::Data.number())),
-            (A::PRIVATE, V::Bool(true)),
-            (A::LABEL, V::Bytes(name.into())),
-        ];
-        let ImportedObject::Plain(mut record) = template::create(&template.into())? else {
-            return Err(internal("a data object has a key"));
-        };
-        record.attributes.insert(A::VALUE, V::Bytes(data.0.to_vec()));
-        self.creation.check_limits()?;
-        self.names.check_not_named_by_kmip(permit.partition(), name)?;
-        let object = self.primary.take_ids(1).await?.pop().ok_or_else(|| internal("no id was reserved"))?;
-        set_token_attributes(&mut record, object);
-        let content = ContentKey { object, version: FIRST_VERSION, generation };
-        let body = EnvelopeContent { record, wrapped: None };
-        self.names.check_known(&body, Origin::Elsewhere, permit)?;
-        let mut new = self.creation.seal(content, &body, &BTreeMap::new())?;
-        new.owner = permit.author().owner().cloned();
-        Ok(new)
-    }
-
-    /// The object with another CKA_VALUE, and all its other attributes.
-    fn next_version(
-        &self,
-        state: &State,
-        holder: &Holder,
-        ValuePut { data, expiry }: &ValuePut,
-        permit: &Permit<'_>,
-        generation: Generation,
-    ) -> ApiResult<NewObject> {
-        let mut record = self.record_of(state, holder)?;
-        may_touch(&ObjectFlags::of(&record), A::MODIFIABLE, permit)?;
-        if *expiry != Expiry::Never {
-            may_touch(&ObjectFlags::of(&record), A::DESTROYABLE, permit)?;
-        }
-        if let Some(V::Bytes(old)) = record.attributes.insert(A::VALUE, V::Bytes(data.0.to_vec())) {
-            drop(zeroize::Zeroizing::new(old));
-        }
-        let version = holder.object.content.version.0.checked_add(1).ok_or_else(|| {
-            ApiError::new(
-                FailureKind::Refused,
-                "the value's object has no versions left: delete it, and put it again",
-            )
-        })?;
-        let content = ContentKey { object: holder.id(), version: Version(version), generation };
-        let mut new =
-            self.creation.seal(content, &EnvelopeContent { record, wrapped: None }, &BTreeMap::new())?;
-        // Otherwise a client could store its data in the objects of others.
-        if data.0.len() > holder.bytes as usize {
-            self.creation.check_limits()?;
-            new.owner = permit.author().owner().cloned();
-        }
-        Ok(new)
     }
 }
 

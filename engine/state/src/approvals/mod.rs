@@ -224,7 +224,7 @@ impl State {
             | A::Use(name, _)
             | A::SetPin(name, _) => {
                 let (partition, _) = self.partitions.named(&name)?;
-                require(&|object| self.content_in(partition, object).is_some())
+                require(&|object| self.stored_in(partition, object).is_some())
             }
             A::Copy(..) => require(&|object| self.object(object).is_some()),
             A::Partition(name, change) => {

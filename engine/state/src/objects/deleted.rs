@@ -98,6 +98,11 @@ impl Deleted {
         self.marks.expired = index;
     }
 
+    /// The same as promptly as after a purge.
+    pub(crate) fn mark_purged(&mut self, index: LogIndex) {
+        self.marks.purged = index;
+    }
+
     pub(crate) fn timer_ms(&self) -> u64 {
         self.timer_ms
     }

@@ -94,7 +94,7 @@ impl ObjectWriter<'_> {
     fn delete(&mut self, ids: Vec<ObjectId>, kind: DeletionKind, at: UnixMillis) -> Applied {
         check_ids(self.request, ids.iter().copied(), OBJECTS_PER_REQUEST_MAX)?;
         if let Some(missing) =
-            ids.iter().find(|id| self.state.content_in(self.author.partition, **id).is_none())
+            ids.iter().find(|id| self.state.stored_in(self.author.partition, **id).is_none())
         {
             let state = RequestState::Rejected(Rejection::NoSuchObject(*missing));
             return Ok(self.record_result(state));
@@ -157,7 +157,7 @@ impl ObjectWriter<'_> {
     fn store_next_version(&mut self, new: NewObject) -> Applied {
         let NewObject { content, class, envelope, owner, .. } = new;
         let id = content.object;
-        let exists = self.state.content_in(self.author.partition, id).is_some();
+        let exists = self.state.stored_in(self.author.partition, id).is_some();
         let Some(object) = self.state.objects.get_mut(&id).filter(|_| exists) else {
             return Err(Rejection::NoSuchObject(id));
         };

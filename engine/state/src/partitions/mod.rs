@@ -233,8 +233,14 @@ impl State {
             && (home.is_default() || partition.is_default() || !mutant::is_on(Mutant::ShowForeignKeys))
     }
 
-    /// The envelope name of a finalized object of a partition. Objects of other partitions do not exist.
+    /// The envelope name of a finalized object of a partition. Objects of other partitions do not exist, and neither do
+    /// hidden values.
     pub fn content_in(&self, partition: PartitionId, object: ObjectId) -> Option<ContentKey> {
+        self.stored_in(partition, object).filter(|_| self.earlier.hiding_of(object) != crate::Hiding::Hidden)
+    }
+
+    /// The same with hidden values, for what replaces or deletes an object.
+    pub fn stored_in(&self, partition: PartitionId, object: ObjectId) -> Option<ContentKey> {
         let row = self.object(object).filter(|row| row.phase == Phase::Active)?;
         (!self.is_foreign(partition, object)).then_some(row.content)
     }

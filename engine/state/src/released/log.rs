@@ -176,7 +176,7 @@ keyraft_core::released_variants! {
     LockChange: Init | Report | Accept | Begin | Install | Received | End | RetireTransportKey | SetTransportKey
         | Closed | Erased | InstallForNewKeys;
     PinChange: Set | SetKeepingOld | CountDown | Reencrypt | CountAttempt | ClearAttempts | ForgetAttempt;
-    ValueStep: Put | Delete | Absent;
+    ValueStep: Put | Delete | Absent | Edit;
 }
 
 struct Rows;

@@ -8,7 +8,7 @@ use keyraft_core::domain::{
 
 use super::leases::LeaseChange;
 use crate::released::Rule;
-use crate::{Command, ObjectChange, Phase, State, ValueAction, ValueStep};
+use crate::{Command, Hiding, ObjectChange, Phase, State, ValueAction, ValueStep};
 
 /// A finalized data object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +21,19 @@ pub struct DataObject {
     /// The version that users see. Unlike that of the envelope, it continues when a deleted value is restored.
     pub version: u32,
     pub expiry: Expiry,
+    pub hiding: Hiding,
+}
+
+impl DataObject {
+    /// True if only edits, its list of versions and its deletion find it.
+    pub fn is_hidden(&self) -> bool {
+        self.hiding == Hiding::Hidden
+    }
+
+    /// True if it can vanish without a write.
+    pub fn expires(&self) -> bool {
+        self.expiry != Expiry::Never || matches!(self.hiding, Hiding::At(_))
+    }
 }
 
 /// What an entry has done to a data object.
@@ -31,6 +44,8 @@ pub enum DataChange {
     Deleted(ObjectId),
     /// It was kept after its deletion and is purged now, or its earlier contents are.
     Purged(ObjectId),
+    /// This version of it was deleted or destroyed.
+    Withdrawn(ObjectId, u32),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,19 +61,31 @@ pub(crate) struct DataBefore {
     objects: Vec<(ObjectId, Option<DataObject>, u32)>,
     /// The objects whose contents it erases if it succeeds.
     purged: Vec<ObjectId>,
+    /// The values that it edits, with the versions that it withdraws.
+    edited: Vec<(ObjectId, Vec<u32>)>,
     kind: Kind,
 }
 
 impl DataBefore {
     /// A rewrap changes no object, and a creation shows with its finalization.
     pub fn of(state: &State, command: &Command) -> Self {
-        let mut purged = Vec::new();
+        let (mut purged, mut edited) = (Vec::new(), Vec::new());
         let (kind, ids) = match command {
-            Command::ChangeObjects { change, .. } => changed_by(state, change),
-            Command::ExpireLeases(_, leases) => (
-                Kind::ValueWrite,
-                leases.iter().flat_map(|(lease, _)| state.leases.values_of(*lease)).collect(),
-            ),
+            Command::ChangeObjects { change, .. } => {
+                if let ObjectChange::Transact(transaction) = change {
+                    edited.extend(
+                        transaction.edits().map(|it| (it.object.content.object, it.withdrawn.clone())),
+                    );
+                }
+                changed_by(state, change)
+            }
+            Command::ExpireLeases(at, leases) => {
+                let mut ids =
+                    Vec::from_iter(leases.iter().flat_map(|(lease, _)| state.leases.values_of(*lease)));
+                let hidden = Vec::from_iter(state.due_to_hide(*at).filter(|id| !ids.contains(id)));
+                ids.extend(hidden);
+                (Kind::ValueWrite, ids)
+            }
             Command::Finalize { finalizations } => {
                 let pending = finalizations.iter().flat_map(|end| state.objects_of(end.request));
                 (
@@ -87,7 +114,7 @@ impl DataBefore {
             _ => (Kind::Other, Vec::new()),
         };
         let before = |id| (id, state.data_object(id), state.partitions.placement(id).bytes);
-        Self { objects: ids.into_iter().map(before).collect(), purged, kind }
+        Self { objects: ids.into_iter().map(before).collect(), purged, edited, kind }
     }
 
     /// What the entry that was just applied has done to data objects. It marks their partitions.
@@ -115,8 +142,13 @@ impl DataBefore {
                     row.index = state.applied;
                 }
             }
-            if let Some(old) = old.filter(|_| state.supports(Feature::Transactions)) {
+            if let Some((_, withdrawn)) = self.edited.iter().find(|(edited, _)| *edited == id) {
+                changes.extend(withdrawn.iter().map(|version| DataChange::Withdrawn(id, *version)));
+            } else if let Some(old) = old.filter(|_| state.supports(Feature::Transactions)) {
                 state.follow_change((old, bytes), new);
+                changes.extend(
+                    new.filter(DataObject::is_hidden).map(|new| DataChange::Withdrawn(id, new.version)),
+                );
             }
             changes.push(state.data_object(id).map_or(DataChange::Deleted(id), DataChange::Set));
         }
@@ -162,6 +194,7 @@ impl State {
             index: row.index,
             version: self.earlier.version_of(row.content),
             expiry: self.leases.expiry_of(id),
+            hiding: self.earlier.hiding_of(id),
         })
     }
 
@@ -170,8 +203,9 @@ impl State {
         let id = old.content.object;
         let Some(new) = new else {
             self.leases.end_expiry(id);
-            if self.deleted.kept(id).is_none() {
-                self.earlier.forget(id);
+            match self.deleted.kept(id) {
+                Some(_) => self.earlier.unpin(id),
+                None => self.earlier.forget(id),
             }
             return;
         };

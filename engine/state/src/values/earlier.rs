@@ -2,18 +2,20 @@
 //! backups, scrubs and rotations treat it like any other, and a put stores nothing twice.
 //!
 //! They belong to an existing or a kept data object, and leave with it. They count against no quota, and never refuse a
-//! write: at a bound, the oldest give way. Their time is that of the timer of kept objects.
+//! write: at a bound, the oldest give way. Their time is that of the timer of kept objects. Those of secrets have another
+//! [`Retention`].
 
 use std::ops::Bound;
 
 use imbl::{OrdMap, OrdSet};
+use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{ContentKey, LogIndex, ObjectClass, ObjectId, PartitionId, QuotaUsage, Version};
-use keyraft_core::limits::VALUE_VERSIONS_MAX;
+use keyraft_core::limits::{DELETED_VERSIONS_MAX, VALUE_VERSIONS_MAX};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::objects::deleted::exceeds;
 use crate::objects::generations::GenerationCounts;
-use crate::{DataObject, Effects, State};
+use crate::{DataObject, Effects, Hiding, Retention, State};
 
 /// The earlier contents of a partition.
 const EARLIER_EACH_PARTITION_MAX: QuotaUsage = QuotaUsage { objects: 50_000, bytes: 128 << 20 };
@@ -34,6 +36,19 @@ pub struct EarlierContent {
     partition: PartitionId,
     /// The timer at its first step after the replacement.
     began_ms: Option<u64>,
+    retention: Retention,
+}
+
+impl EarlierContent {
+    fn new((old, bytes): (DataObject, u32), replaced: LogIndex, retention: Retention) -> Self {
+        let DataObject { content, partition, index: written, version, .. } = old;
+        let value = content.object;
+        Self { content, version, written, replaced, bytes, value, partition, began_ms: None, retention }
+    }
+}
+
+fn retention_in(kept: &[(u32, Retention)], version: u32) -> Option<Retention> {
+    kept.iter().find(|(number, _)| *number == version).map(|(_, retention)| *retention)
 }
 
 /// An envelope, under any generation.
@@ -46,16 +61,22 @@ fn key_of(content: ContentKey) -> Key {
     (content.object, content.version)
 }
 
-/// Only `rows` and `offsets` are encoded: the other fields are derived from them.
+/// Only `rows`, `offsets` and `hidings` are encoded: the other fields are derived from them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EarlierContents {
     rows: OrdMap<Key, EarlierContent>,
-    /// For restored values: the versions that their former objects have had.
+    /// What the version of a value adds to that of its envelope, wrapping. A restore raises it, and an edit without a new
+    /// version lowers it.
     offsets: OrdMap<ObjectId, u32>,
+    hidings: OrdMap<ObjectId, Hiding>,
+    by_hiding: OrdSet<(Hiding, ObjectId)>,
     by_value: OrdSet<(ObjectId, u32, Key)>,
-    by_age: OrdSet<(PartitionId, LogIndex, Key)>,
+    by_age: OrdSet<(PartitionId, Retention, LogIndex, Key)>,
+    /// These two leave out what is pinned.
     usage: OrdMap<PartitionId, QuotaUsage>,
     total: QuotaUsage,
+    pinned: OrdMap<PartitionId, QuotaUsage>,
+    pinned_total: QuotaUsage,
     pub(crate) generations: GenerationCounts,
 }
 
@@ -72,10 +93,37 @@ impl EarlierContents {
     }
 
     pub fn total(&self) -> QuotaUsage {
+        let Self { total, pinned_total: pinned, .. } = self;
+        QuotaUsage { objects: total.objects + pinned.objects, bytes: total.bytes + pinned.bytes }
+    }
+
+    /// Those that can give way.
+    pub fn unpinned(&self) -> QuotaUsage {
         self.total
     }
 
-    /// The partition that has the most of them, by this measure.
+    /// Of an existing or a kept value.
+    pub fn hiding_of(&self, value: ObjectId) -> Hiding {
+        self.hidings.get(&value).copied().unwrap_or_default()
+    }
+
+    pub(super) fn set_hiding(&mut self, value: ObjectId, hiding: Hiding) {
+        // Even a removal that finds nothing copies the shared nodes on its way.
+        if let Some(old) = self.hidings.get(&value).copied() {
+            self.hidings.remove(&value);
+            self.by_hiding.remove(&(old, value));
+        }
+        if hiding != Hiding::Never {
+            self.hidings.insert(value, hiding);
+            self.by_hiding.insert((hiding, value));
+        }
+    }
+
+    pub(super) fn hidden_by(&self, at: UnixMillis) -> impl Iterator<Item = ObjectId> {
+        self.by_hiding.iter().take_while(move |(hiding, _)| *hiding <= Hiding::At(at)).map(|(_, id)| *id)
+    }
+
+    /// The partition that has the most of those that can give way, by this measure.
     pub fn largest(&self, size: impl Fn(&QuotaUsage) -> u64) -> Option<PartitionId> {
         self.usage.iter().max_by_key(|(_, used)| size(used)).map(|(partition, _)| *partition)
     }
@@ -87,27 +135,84 @@ impl EarlierContents {
     }
 
     pub(super) fn version_of(&self, content: ContentKey) -> u32 {
-        content.version.0.saturating_add(self.offsets.get(&content.object).copied().unwrap_or(0))
+        content.version.0.wrapping_add(self.offsets.get(&content.object).copied().unwrap_or(0))
+    }
+
+    pub(super) fn set_version(&mut self, content: ContentKey, version: u32) {
+        if self.version_of(content) != version {
+            self.offsets.insert(content.object, version.wrapping_sub(content.version.0));
+        }
     }
 
     /// Adds a content that the current entry has replaced.
     pub(super) fn keep(&mut self, old: DataObject, bytes: u32, replaced: LogIndex) {
-        let DataObject { content, partition, index: written, version, .. } = old;
-        let value = content.object;
-        self.insert(EarlierContent {
-            content,
-            version,
-            written,
-            replaced,
-            bytes,
-            value,
-            partition,
-            began_ms: None,
-        });
-        let surplus = self.of(value).nth_back(VALUE_VERSIONS_MAX - 1).map(|row| row.content);
+        self.insert(EarlierContent::new((old, bytes), replaced, Retention::Timed));
+        let surplus = self.of(old.content.object).nth_back(VALUE_VERSIONS_MAX - 1).map(|row| row.content);
         if let Some(surplus) = surplus {
             self.remove(surplus);
         }
+        self.make_room(old.partition);
+    }
+
+    /// False if [`Self::retain`] would pin more than before, and more than the partition may have.
+    pub(super) fn has_room_to_pin(
+        &self,
+        (partition, value): (PartitionId, ObjectId),
+        replaced: Option<(DataObject, u32)>,
+        kept: &[(u32, Retention)],
+    ) -> bool {
+        let before = self.pinned.get(&partition).copied().unwrap_or_default();
+        let mut after = before;
+        for row in
+            self.of(value).filter(|row| (row.partition, row.retention) == (partition, Retention::Pinned))
+        {
+            after.objects -= 1;
+            after.bytes -= u64::from(row.bytes);
+        }
+        let all = self.of(value).map(|row| (row.version, row.bytes));
+        for (version, bytes) in all.chain(replaced.map(|(old, bytes)| (old.version, bytes))) {
+            if retention_in(kept, version) == Some(Retention::Pinned) {
+                after.objects += 1;
+                after.bytes += u64::from(bytes);
+            }
+        }
+        !exceeds(after, before) || !exceeds(after, DELETED_VERSIONS_MAX)
+    }
+
+    /// Leaves only the `kept` ones of a value's earlier contents, and of the one that the entry `index` has replaced.
+    pub(super) fn retain(
+        &mut self,
+        value: ObjectId,
+        replaced: Option<(DataObject, u32)>,
+        kept: &[(u32, Retention)],
+        index: LogIndex,
+    ) {
+        let rows = Vec::from_iter(self.of(value).copied());
+        let partition = rows.first().map(|row| row.partition).or(replaced.map(|(old, _)| old.partition));
+        for row in rows {
+            match retention_in(kept, row.version) {
+                None => self.remove(row.content),
+                Some(retention) if retention == row.retention => {}
+                Some(retention) => self.insert(EarlierContent { retention, ..row }),
+            }
+        }
+        if let Some(replaced) = replaced
+            && let Some(retention) = retention_in(kept, replaced.0.version)
+        {
+            self.insert(EarlierContent::new(replaced, index, retention));
+        }
+        partition.into_iter().for_each(|partition| self.make_room(partition));
+    }
+
+    /// No client can undelete the versions of a deleted value, so they leave their room to others.
+    pub(super) fn unpin(&mut self, value: ObjectId) {
+        for row in Vec::from_iter(self.of(value).filter(|row| row.retention == Retention::Pinned).copied()) {
+            self.insert(EarlierContent { retention: Retention::Lasting, ..row });
+            self.make_room(row.partition);
+        }
+    }
+
+    fn make_room(&mut self, partition: PartitionId) {
         while let Some(oldest) = self.crowded(partition).and_then(|crowded| self.oldest_in(crowded)) {
             self.remove(oldest.content);
         }
@@ -123,13 +228,17 @@ impl EarlierContents {
         exceeds(self.total, EARLIER_MAX).then(|| self.largest(size)).flatten()
     }
 
+    /// Only those that are [`Retention::Timed`].
     fn replaced_after(&self, partition: PartitionId, index: LogIndex) -> impl Iterator<Item = &Key> {
-        let later = (partition, LogIndex(index.0 + 1), FIRST)..=(partition, LogIndex(u64::MAX), LAST);
-        self.by_age.range(later).map(|(_, _, key)| key)
+        let bound = |index, key| (partition, Retention::Timed, LogIndex(index), key);
+        self.by_age.range(bound(index.0 + 1, FIRST)..=bound(u64::MAX, LAST)).map(|(.., key)| key)
     }
 
+    /// The first one that gives way.
     fn oldest_in(&self, partition: PartitionId) -> Option<EarlierContent> {
-        self.rows.get(self.replaced_after(partition, LogIndex(0)).next()?).copied()
+        let bound = |retention| (partition, retention, LogIndex(0), FIRST);
+        let (.., key) = self.by_age.range(bound(Retention::Timed)..bound(Retention::Pinned)).next()?;
+        self.rows.get(key).copied()
     }
 
     pub(crate) fn drop_contents_of(&mut self, value: ObjectId) {
@@ -141,6 +250,7 @@ impl EarlierContents {
     /// The object neither exists nor is kept any more.
     pub(crate) fn forget(&mut self, value: ObjectId) {
         self.drop_contents_of(value);
+        self.set_hiding(value, Hiding::Never);
         if self.offsets.contains_key(&value) {
             self.offsets.remove(&value);
         }
@@ -148,22 +258,24 @@ impl EarlierContents {
 
     /// Lets the envelope `to` continue a value, with the version that users have last seen of it in the envelope `from`.
     pub(crate) fn continue_as(&mut self, from: ContentKey, to: ContentKey) {
-        self.hand_over(from.object, to, self.version_of(from));
+        self.hand_over(from.object, to, self.version_of(from), self.hiding_of(from.object));
     }
 
     /// Takes out the newest earlier content of a value, which continues that value.
     pub(crate) fn take_newest(&mut self, value: ObjectId) -> Option<EarlierContent> {
         let newest = *self.of(value).next_back()?;
         self.remove(newest.content);
-        self.hand_over(value, newest.content, newest.version);
+        let hiding = if newest.retention == Retention::Pinned { Hiding::Hidden } else { Hiding::Never };
+        self.hand_over(value, newest.content, newest.version, hiding);
         Some(newest)
     }
 
-    fn hand_over(&mut self, value: ObjectId, to: ContentKey, version: u32) {
+    fn hand_over(&mut self, value: ObjectId, to: ContentKey, version: u32, hiding: Hiding) {
         let rows = Vec::from_iter(self.of(value).copied());
         self.forget(value);
         rows.into_iter().for_each(|row| self.insert(EarlierContent { value: to.object, ..row }));
-        self.offsets.extend((version > to.version.0).then(|| (to.object, version - to.version.0)));
+        self.set_version(to, version);
+        self.set_hiding(to.object, hiding);
     }
 
     /// Gives one its envelope of a newer generation. False if there is no such content.
@@ -180,8 +292,9 @@ impl EarlierContents {
         self.remove(row.content);
         let key = key_of(row.content);
         self.by_value.insert((row.value, row.version, key));
-        self.by_age.insert((row.partition, row.replaced, key));
-        for used in [self.usage.entry(row.partition).or_default(), &mut self.total] {
+        self.by_age.insert((row.partition, row.retention, row.replaced, key));
+        let (usage, total) = self.counts_of(row.retention);
+        for used in [usage.entry(row.partition).or_default(), total] {
             used.objects += 1;
             used.bytes += u64::from(row.bytes);
         }
@@ -194,15 +307,23 @@ impl EarlierContents {
         let Some(row) = self.rows.get(&key).copied() else { return };
         self.rows.remove(&key);
         self.by_value.remove(&(row.value, row.version, key));
-        self.by_age.remove(&(row.partition, row.replaced, key));
-        for used in [self.usage.entry(row.partition).or_default(), &mut self.total] {
+        self.by_age.remove(&(row.partition, row.retention, row.replaced, key));
+        let (usage, total) = self.counts_of(row.retention);
+        for used in [usage.entry(row.partition).or_default(), total] {
             used.objects -= 1;
             used.bytes -= u64::from(row.bytes);
         }
-        if self.usage.get(&row.partition).is_some_and(|used| used.objects == 0) {
-            self.usage.remove(&row.partition);
+        if usage.get(&row.partition).is_some_and(|used| used.objects == 0) {
+            usage.remove(&row.partition);
         }
         self.generations.remove(row.content, ObjectClass::Data);
+    }
+
+    fn counts_of(&mut self, retention: Retention) -> (&mut OrdMap<PartitionId, QuotaUsage>, &mut QuotaUsage) {
+        match retention {
+            Retention::Timed | Retention::Lasting => (&mut self.usage, &mut self.total),
+            Retention::Pinned => (&mut self.pinned, &mut self.pinned_total),
+        }
     }
 }
 
@@ -220,7 +341,8 @@ impl State {
     }
 
     fn oldest_left_ms(&self, partition: PartitionId) -> Option<(EarlierContent, u64)> {
-        self.earlier.oldest_in(partition).map(|oldest| (oldest, self.earlier_left_ms_of(&oldest)))
+        let oldest = self.earlier.oldest_in(partition).filter(|row| row.retention == Retention::Timed)?;
+        Some((oldest, self.earlier_left_ms_of(&oldest)))
     }
 
     /// The least of those times.
@@ -254,15 +376,17 @@ impl State {
 
 impl Serialize for EarlierContents {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        (Vec::from_iter(self.rows.values()), Vec::from_iter(&self.offsets)).serialize(serializer)
+        (Vec::from_iter(self.rows.values()), Vec::from_iter(&self.offsets), Vec::from_iter(&self.hidings))
+            .serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for EarlierContents {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (rows, offsets) = <(Vec<_>, Vec<(ObjectId, u32)>)>::deserialize(deserializer)?;
+        let (rows, offsets, hidings) = <(Vec<_>, Vec<(ObjectId, u32)>, Vec<_>)>::deserialize(deserializer)?;
         let mut all = Self { offsets: offsets.into_iter().collect(), ..Self::default() };
         rows.into_iter().for_each(|row| all.insert(row));
+        hidings.into_iter().for_each(|(value, hiding)| all.set_hiding(value, hiding));
         Ok(all)
     }
 }
@@ -278,8 +402,15 @@ mod tests {
         let mut keep = |partition, id, mebibytes: u32| {
             let content = ContentKey { object: ObjectId(id), version: Version(1), generation: Generation(1) };
             let (partition, index) = (PartitionId(partition), LogIndex(id));
-            let old =
-                DataObject { content, partition, protected: false, index, version: 1, expiry: Expiry::Never };
+            let old = DataObject {
+                content,
+                partition,
+                protected: false,
+                index,
+                version: 1,
+                expiry: Expiry::Never,
+                hiding: Hiding::Never,
+            };
             all.keep(old, mebibytes << 20, index);
             Vec::from_iter(all.contents_after(None).map(|content| content.object.0))
         };

@@ -231,7 +231,7 @@ impl State {
 
     pub(crate) fn has_expiring_value(&self, partition: PartitionId, objects: &[ObjectId]) -> bool {
         let mut values = objects.iter().filter_map(|id| self.data_object(*id));
-        values.any(|value| value.partition == partition && value.expiry != Expiry::Never)
+        values.any(|value| value.partition == partition && value.expires())
     }
 
     pub(super) fn may_put_with(&self, author: &Author, id: ValueLeaseId) -> bool {
@@ -267,18 +267,23 @@ impl State {
         Effects { outcome: CommandResult::Request(RequestState::Value(outcome)), ..Effects::default() }
     }
 
-    /// Ends the leases that were not renewed since the named entries. The result has their values, if there are any.
+    /// Ends the leases that were not renewed since the named entries, and hides the values that are due. The result has
+    /// all those values, if there are any.
     pub(crate) fn expire_leases(&mut self, at: UnixMillis, due: &[(ValueLeaseId, LogIndex)]) -> Effects {
-        let mut objects = Vec::new();
+        // Before the deletions, which would let further values move up among those that are due.
+        let (hidden, mut objects) = (self.hide_due(at), Vec::new());
         for (id, renewed) in due {
             if self.leases.get(*id).is_some_and(|row| row.renewed == *renewed) {
                 objects.extend(self.end_lease(*id, at).into_iter().flat_map(|effects| effects.objects));
             }
         }
+        if !objects.is_empty() {
+            self.deleted.mark_expired(self.applied);
+        }
+        objects.extend(hidden.into_iter().filter(|id| self.objects.contains_key(id)));
         if objects.is_empty() {
             return Effects::default();
         }
-        self.deleted.mark_expired(self.applied);
         let outcome = CommandResult::Request(RequestState::Value(self.ended(&objects)));
         Effects { outcome, objects, ..Effects::default() }
     }

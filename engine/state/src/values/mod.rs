@@ -12,6 +12,7 @@
 
 pub(crate) mod changes; // what an entry has done to data objects
 pub(crate) mod earlier; // the contents that puts have replaced
+pub(crate) mod edits; // deleted, hidden and destroyed versions
 pub(crate) mod leases; // lifetimes and leases
 pub(crate) mod revisions; // revisions, and the last write of each bucket
 #[cfg(test)]

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::command::FIRST_VERSION;
 use crate::objects::writer::ObjectWriter;
 use crate::{
-    Applied, Author, DeletionKind, Effects, FinalizationResult, NewObject, Rejection, RequestState, State,
-    malformed,
+    Applied, Author, DeletionKind, EditedValue, Effects, FinalizationResult, NewObject, Rejection,
+    RequestState, State, malformed,
 };
 
 /// A transaction, as the primary has decided it.
@@ -25,7 +25,7 @@ pub struct ValueTransaction {
     /// The buckets of the conditions. Each is a hash of the partition and a name, keyed with the envelope key of that
     /// generation.
     pub checked: Vec<u16>,
-    /// The values with an expiry that the lookup has found. They can vanish without a write of their buckets.
+    /// The values that expire among those that the lookup has found. They can vanish without a write of their buckets.
     pub expiring: Vec<ObjectId>,
     /// True if it only puts, without conditions. Only a protected object can keep such a put from becoming the value.
     pub is_unconditional: bool,
@@ -44,14 +44,24 @@ pub enum ValueStep {
     Delete(ObjectId),
     /// There is nothing to delete.
     Absent,
+    /// Like Put, for a secret.
+    Edit(Box<EditedValue>),
 }
 
 impl ValueStep {
+    /// The envelope that it stores.
+    pub fn stored(&self) -> Option<&NewObject> {
+        match self {
+            Self::Put(new, _) => Some(new),
+            Self::Edit(edited) => Some(&edited.object),
+            Self::Delete(_) | Self::Absent => None,
+        }
+    }
+
     pub fn object(&self) -> Option<ObjectId> {
         match self {
-            Self::Put(new, _) => Some(new.content.object),
             Self::Delete(object) => Some(*object),
-            Self::Absent => None,
+            _ => self.stored().map(|new| new.content.object),
         }
     }
 }
@@ -108,9 +118,15 @@ impl ValueTransaction {
         self.steps.iter().flatten().map(|(_, step)| step)
     }
 
+    pub(crate) fn edits(&self) -> impl Iterator<Item = &EditedValue> {
+        self.writes()
+            .filter_map(|step| if let ValueStep::Edit(edited) = step { Some(&**edited) } else { None })
+    }
+
     /// The values that it replaces or deletes.
     pub(crate) fn existing_objects(&self) -> Vec<ObjectId> {
-        let is_new = |step: &&ValueStep| matches!(step, ValueStep::Put(new, _) if new.content.version == FIRST_VERSION);
+        let is_new =
+            |step: &&ValueStep| step.stored().is_some_and(|new| new.content.version == FIRST_VERSION);
         self.writes().filter(|step| !is_new(step)).filter_map(ValueStep::object).collect()
     }
 
@@ -124,15 +140,16 @@ impl ValueTransaction {
         }
         let buckets = self.steps.iter().flatten().map(|(bucket, _)| bucket).chain(&self.checked).copied();
         writer.check_lookup((self.basis, self.generation), buckets, self.is_unconditional)?;
-        if self.expiring.iter().any(|id| writer.state.data_object(*id).is_none()) {
+        if self.expiring.iter().any(|id| writer.state.data_object(*id).is_none_or(|it| it.is_hidden())) {
             return Err(Rejection::NameChanged);
         }
-        let missing_lease = self.writes().find_map(|step| match step {
-            ValueStep::Put(_, Expiry::With(lease)) => {
-                (!writer.state.may_put_with(writer.author, *lease)).then_some(*lease)
-            }
-            _ => None,
+        let puts =
+            self.writes().filter_map(|step| if let ValueStep::Put(_, it) = step { Some(*it) } else { None });
+        let missing_lease = puts.chain(self.edits().map(|it| it.expiry)).find_map(|expiry| match expiry {
+            Expiry::With(lease) => (!writer.state.may_put_with(writer.author, lease)).then_some(lease),
+            Expiry::Never | Expiry::After(_) => None,
         });
+        let added = self.edits().find_map(|it| Some((it.object.content.object, it.version, it.reported?)));
         let steps = match self
             .steps
             .and_then(|steps| missing_lease.map_or(Ok(steps), |id| Err(ValueOutcome::NoLease(id))))
@@ -148,7 +165,11 @@ impl ValueTransaction {
             }
         })?;
         let revision = writer.state.revisions.at(writer.state.applied);
-        Ok(writer.record_outcome(ValueOutcome::Committed { revision, objects }, effects))
+        let outcome = match added {
+            Some((object, version, metadata)) => ValueOutcome::Added { revision, object, version, metadata },
+            None => ValueOutcome::Committed { revision, objects },
+        };
+        Ok(writer.record_outcome(outcome, effects))
     }
 }
 
@@ -185,13 +206,14 @@ impl ObjectWriter<'_> {
             steps.pop();
         }
         // Deletions make room in the quotas.
-        steps.sort_by_key(|(_, step)| matches!(step, ValueStep::Put(..)));
+        steps.sort_by_key(|(_, step)| step.stored().is_some());
         let mut all = Effects::default();
         for (bucket, step) in steps {
             let Effects { contents, objects, .. } = match step {
                 ValueStep::Put(new, expiry) => self.put_value(new, expiry)?,
                 ValueStep::Delete(object) => self.state.delete_values(self.author, vec![object], at)?,
                 ValueStep::Absent => continue,
+                ValueStep::Edit(edited) => self.edit_value(*edited)?,
             };
             all.contents.extend(contents);
             all.objects.extend(objects);
@@ -200,7 +222,7 @@ impl ObjectWriter<'_> {
         Ok(all)
     }
 
-    fn put_value(&mut self, new: NewObject, expiry: Expiry) -> Applied {
+    pub(super) fn put_value(&mut self, new: NewObject, expiry: Expiry) -> Applied {
         if new.class != ObjectClass::Data {
             return Err(malformed("a value is a data object"));
         }

@@ -259,7 +259,8 @@ fn select_key(name: &str, found: &[BackupObject]) -> Result<Vec<BackupObject>> {
     let mut key =
         Vec::from_iter(found.iter().filter(|object| has_id(object, name) || !is_replaced(object)).cloned());
     if let Some(value) = key.iter().find(|object| object.expires) {
-        let why = "it has a lifetime or a lease, and would come back as a permanent value";
+        let why =
+            "it has a lifetime, a lease or a time of deletion, and would come back as a permanent value";
         return Err(not_restored(value, why, "put a new content, or restore the whole group"));
     }
     key.sort_by_key(is_certificate);

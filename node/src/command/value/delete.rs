@@ -1,7 +1,10 @@
 //! `value delete`.
 
+use std::collections::BTreeSet;
+
+use keyraft_client::objects::ValueError;
 use keyraft_core::domain::Revision;
-use keyraft_protocol::{NameRange, ValueCondition, lock_entry_prefix};
+use keyraft_protocol::{Consistency, FailureKind, NameRange, ValueCondition, lock_entry_prefix};
 
 use super::commit::{Fence, Step, check_unprotected};
 use super::read::query;
@@ -69,7 +72,16 @@ impl ValueDelete {
 
     async fn delete_listed(&self, objects: &Objects<'_>, global: &Global) -> Result<CommandOutput> {
         let prefix = self.prefix.as_deref().unwrap_or_default();
+        // No listing shows a secret whose present version is deleted. A group that is not upgraded has none.
+        let mut hidden = match objects
+            .value_names((prefix, None), true, usize::MAX, Consistency::Linearizable)
+            .await
+        {
+            Err(ValueError::Failed(failure)) if failure.kind == FailureKind::Unsupported => BTreeSet::new(),
+            all => BTreeSet::from_iter(all?.names),
+        };
         let mut rows = query(NameRange::Prefix(prefix.into())).fetch(objects).await?.values;
+        rows.iter().for_each(|row| _ = hidden.remove(&row.name));
         // Deleting its entry would give a lock to a second command while the first one runs.
         let (listed, names_lock) = (rows.len(), prefix.contains(&lock_entry_prefix("")));
         rows.retain(|row| names_lock || row.contended_lock().is_none());
@@ -77,12 +89,12 @@ impl ValueDelete {
             eprintln!("note: the entries of locks stay, unless the prefix is like 'NAME#lock-'");
         }
         check_unprotected(objects, rows.iter().map(|row| (row.name.as_str(), row.object))).await?;
-        let names = Vec::from_iter(rows.iter().map(|row| row.name.clone()));
-        let batches = self.fence.batches(rows.into_iter().map(|row| Step {
-            name: row.name,
-            condition: ValueCondition::IfRevision(row.revision),
-            put: None,
-        }));
+        let listed = rows.into_iter().map(|row| (row.name, ValueCondition::IfRevision(row.revision)));
+        let all =
+            Vec::from_iter(listed.chain(hidden.into_iter().map(|name| (name, ValueCondition::IfAbsent))));
+        let names = Vec::from_iter(all.iter().map(|(name, _)| name.clone()));
+        let batches =
+            self.fence.batches(all.into_iter().map(|(name, condition)| Step { name, condition, put: None }));
         let (count, partition) = (counted(names.len(), "value"), global.partition());
         let plan = format!("{count} from the partition '{partition}'{}", batches.describe());
         let plan = if names.is_empty() { plan } else { format!("{plan}:{}", name_lines(&names)) };

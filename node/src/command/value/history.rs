@@ -1,7 +1,7 @@
 //! `value history` and `value purge`.
 
 use keyraft::operations::KeptContents;
-use keyraft_core::domain::PartitionChange;
+use keyraft_core::domain::{PartitionChange, VersionState};
 use keyraft_core::escape::shell_word;
 use keyraft_protocol::ValueVersion;
 
@@ -11,6 +11,8 @@ use super::{counted, not_found};
 use crate::cli::global::default_partition;
 use crate::command::key::deletion::confirm_purge;
 use crate::command::prelude::*;
+
+const REPLACED: &str = "replaced";
 
 /// List the present and the earlier contents of a value, without showing them. A value keeps its last ten contents for as
 /// long as its partition keeps deleted keys
@@ -35,11 +37,17 @@ impl Action for ValueHistory {
         }
         let versions = Vec::from_iter(versions.iter().map(Row::new));
         let cells = versions.iter().map(|row| {
-            let state = if row.present { "present" } else { "replaced" };
-            vec![row.version.to_string(), row.revision.to_string(), row.bytes.to_string(), state.into()]
+            let created = row.created.clone().unwrap_or_default();
+            vec![
+                row.version.to_string(),
+                row.revision.to_string(),
+                row.bytes.to_string(),
+                created,
+                row.state.clone(),
+            ]
         });
-        let mut text = table(&["VERSION", "REVISION", "BYTES", "STATE"], cells);
-        if let Some(earlier) = versions.iter().find(|row| !row.present) {
+        let mut text = table(&["VERSION", "REVISION", "BYTES", "CREATED", "STATE"], cells);
+        if let Some(earlier) = versions.iter().find(|row| row.state == REPLACED) {
             text += &format!(
                 "\nto get version {} back: {}",
                 earlier.version,
@@ -47,6 +55,14 @@ impl Action for ValueHistory {
             );
         }
         Ok(CommandOutput::new(text, History { name, versions }))
+    }
+}
+
+fn state_of(row: &ValueVersion) -> String {
+    match (row.metadata.state, row.replaced) {
+        (VersionState::Readable, None) => "present".into(),
+        (VersionState::Readable, Some(_)) => REPLACED.into(),
+        (state, _) => state.to_string(),
     }
 }
 
@@ -107,6 +123,9 @@ fields! {
         revision: u64 = row.revision.0,
         bytes: u32 = row.bytes,
         present: bool = row.replaced.is_none(),
+        created: Option<String> = row.metadata.created.map(format_utc),
+        deletion: Option<String> = row.metadata.deletion.map(format_utc),
+        state: String = state_of(row),
     }
     struct History { name: String, versions: Vec<Row> }
     struct Purged { name: String, earlier_contents: usize, deleted_values: usize }

@@ -358,6 +358,7 @@ async fn replaced_content_stays_until_the_index_of_values_has_read_it() {
     // The state does not refer to the envelope, as if the same batch had replaced it.
     let publish = || {
         let object = DataObject {
+            hiding: Default::default(),
             content,
             partition: PartitionId::DEFAULT,
             protected: false,

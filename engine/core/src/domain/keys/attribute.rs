@@ -90,6 +90,8 @@ const CKA_KEYRAFT_KMIP_DIGEST: u64 = CKA_VENDOR_DEFINED | 0x4B52_0006;
 const CKA_KEYRAFT_FIXED_PERMISSIONS: u64 = CKA_VENDOR_DEFINED | 0x4B52_0007;
 /// Only in a search by the KMIP port: what Locate asks for. Needs feature level 9.
 const CKA_KEYRAFT_KMIP_SEARCH: u64 = CKA_VENDOR_DEFINED | 0x4B52_0008;
+/// The metadata of a value and of its versions. No application sees it as an attribute. Needs feature level 9.
+const CKA_KEYRAFT_VALUE_METADATA: u64 = CKA_VENDOR_DEFINED | 0x4B52_0010;
 
 macro_rules! attributes {
     ($($name:ident = $number:ident;)*) => {
@@ -121,6 +123,7 @@ attributes! {
     KMIP_PREVIOUS = CKA_KEYRAFT_KMIP_PREVIOUS;
     KMIP_DIGEST = CKA_KEYRAFT_KMIP_DIGEST;
     KMIP_SEARCH = CKA_KEYRAFT_KMIP_SEARCH;
+    VALUE_METADATA = CKA_KEYRAFT_VALUE_METADATA;
     APPLICATION = CKA_APPLICATION;
     VALUE = CKA_VALUE;
     OBJECT_ID = CKA_OBJECT_ID;
