@@ -1,6 +1,7 @@
 //! Entry points to decoders that are otherwise private, for fuzz targets only. Each returns whether the bytes
 //! were accepted.
 
+use crate::access_tokens::jwt;
 use crate::local_changes::LocalChangeList;
 use crate::raft;
 use crate::virtual_slot::pin;
@@ -50,4 +51,11 @@ pub fn pin_hash(bytes: &[u8]) -> bool {
 /// The list of changes to a member's own slot.
 pub fn direct_list(bytes: &[u8]) -> bool {
     codec::decode::<LocalChangeList>(bytes, limits::DIRECT_LIST_MAX_BYTES).is_ok()
+}
+
+/// A JWT, or the keys of its issuer.
+pub fn jwt(bytes: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(bytes);
+    let is_jwt = jwt::Jwt::parse(&text).is_ok_and(|parsed| parsed.verify(&[]).is_err());
+    is_jwt || jwt::parse_keys(&text).is_ok()
 }

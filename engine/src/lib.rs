@@ -22,6 +22,7 @@ macro_rules! feature {
 }
 
 pub mod access; // certificates, applications and operators
+pub mod access_tokens; // the logins at the HTTP port, which expire
 pub mod addresses; // virtual addresses
 pub mod admission; // how a new member receives the SMK
 mod approvals; // holds back requests until they are approved

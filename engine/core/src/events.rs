@@ -171,6 +171,12 @@ events! {
     // 14: logins
     /// A PIN is locked for a client.
     LoginLocked = "1401";
+    /// A login with a JWT or a certificate was refused.
+    LoginRefused = "1402";
+    /// The keys of an issuer of JWTs could not be fetched.
+    IssuerKeysNotFetched = "1403";
+    /// The group has refused a login or a renewal that this member accepted without a quorum.
+    HeldLoginEnded = "1404";
 
     // 15: the disk
     /// The disk is full.

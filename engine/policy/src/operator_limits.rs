@@ -1,12 +1,13 @@
 //! What an operator may send that is limited to partitions or to backups. Whatever is not listed here is refused, so a
 //! new request is closed to them until somebody opens it.
 
+use keyraft_core::domain::HttpLoginChange;
 use keyraft_core::domain::{
     Certification, ClientChange, ManagementChange, Name, ObjectId, PartitionChange, PartitionId, Principal,
 };
 use keyraft_protocol::{
     ApprovalCall, AuditRequest, BackupRequest, ClientRequest as R, EnrollmentPurpose, KmipAuthorityRequest,
-    LockRequest, ManagementRequest as M, ObjectQuery, OwnListRequest, SlotRequest,
+    LockRequest, ManagementRequest as M, ObjectQuery, OwnListRequest, SlotRequest, TokenRequest,
 };
 use keyraft_state::{OperatorLimit, State};
 use std::collections::BTreeSet;
@@ -69,6 +70,12 @@ impl Own<'_> {
                     matches!(other, M::Partitions | M::ClientDetails | M::ClientRecords { .. } | M::Quotas)
                 }
             },
+            R::Tokens(request) => match &**request {
+                TokenRequest::Issue { client, .. } | TokenRequest::List { client: Some(client), .. } => {
+                    self.has_client(client)
+                }
+                other => matches!(other, TokenRequest::Bindings { .. }),
+            },
             R::Approval(call) => !matches!(**call, ApprovalCall::CheckRemoval(_)),
             R::Clients | R::OwnList(OwnListRequest::Clients) | R::Certificates => true,
             R::KmipAuthority(KmipAuthorityRequest::Show) => true,
@@ -91,6 +98,14 @@ impl Own<'_> {
                 P::Revoke(_) | P::Protect(_) | P::Unprotect(_) | P::Purge(_) => true,
                 P::RefuseUnlocked(_) | P::RecordUses(..) => true,
             },
+            C::HttpLogin(_, HttpLoginChange::AddClient(new)) => {
+                new.partition.as_ref().is_some_and(|name| self.has_partition(name))
+            }
+            // With an address of its choice, the operator could make members probe their network.
+            C::HttpLogin(client, HttpLoginChange::Bind(_, binding)) => {
+                self.has_client(client) && self.state.has_key_address(&binding.keys)
+            }
+            C::HttpLogin(client, _) => self.has_client(client),
             C::ResumeClients(Some(client)) => client.application().is_some_and(|name| self.has_client(&name)),
             C::BindClient { client, .. }
             | C::SetLogin { client, .. }

@@ -122,7 +122,7 @@ impl ClientRequest {
         Some(id)
     }
 
-    /// True if it lists a TLS key for a client, and is therefore passed on within [`ClientRequest::Issued`].
+    /// True if it gives a client a TLS key or another credential, and is therefore passed on within [`ClientRequest::Issued`].
     pub fn issues_client_key(&self) -> bool {
         self.info().issues_client_key
     }
@@ -298,6 +298,10 @@ pub enum Answer {
     FoundObjects(Box<FoundObjects>),
     /// The answer to OpenItems.
     OpenItems(crate::OpenItems),
+    /// The answer to the issue of an access token, and a page of their list.
+    AccessTokens(Vec<keyraft_core::domain::AccessToken>),
+    /// A page of the JWT bindings, by role.
+    JwtBindings(std::collections::BTreeMap<Name, keyraft_core::domain::BoundRole>),
 }
 
 #[cfg(test)]

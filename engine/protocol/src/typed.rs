@@ -2,6 +2,7 @@
 //! comes from the declaration of its request.
 
 pub use crate::access::management::constructors::*;
+pub use crate::access::tokens::constructors::*;
 pub use crate::approvals::constructors::*;
 pub use crate::backups::constructors::*;
 pub use crate::backups::restore::constructors::*;

@@ -222,6 +222,7 @@ impl Access {
             change,
             ManagementChange::Partition(..)
                 | ManagementChange::Certify(..)
+                | ManagementChange::HttpLogin(..)
                 | ManagementChange::RevokeOldKeys(_)
                 | ManagementChange::ResumeClients(_)
                 | ManagementChange::SetApprovalRule(..)

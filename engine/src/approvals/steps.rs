@@ -17,6 +17,7 @@ use keyraft_protocol::{
 };
 use keyraft_state::State;
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 /// A DigestInfo with SHA-512. Up to this length, what a private key signs is probably a hash, and is shown.
 const SHOWN_INPUT_MAX_BYTES: usize = 83;
@@ -115,10 +116,16 @@ fn describe_client(state: &State, name: &Name) -> Option<String> {
             state.access().login_method(&Principal::of_application(name)),
         ),
     };
-    Some(format!(
-        "the client logs in by {login}, with the TLS key {}",
-        listed([key].iter().chain(state.clients().old_keys_of(name)))
-    ))
+    let keys = listed([key].iter().chain(state.clients().old_keys_of(name)));
+    let mut text = match key.is_placeholder() {
+        true => "the client has no TLS key".into(),
+        false => format!("the client logs in by {login}, with the TLS key {keys}"),
+    };
+    let issuers = BTreeSet::from_iter(state.login_issuers(name).map(|issuer| &issuer.who));
+    if !issuers.is_empty() {
+        text += &format!(", and has access tokens or JWT bindings from {}", listed(issuers));
+    }
+    Some(text)
 }
 
 fn of_enrollment(Enrollment { name, purpose, source, used_by }: &Enrollment) -> ApiResult<ApprovalStep> {

@@ -109,7 +109,10 @@ pub(crate) fn link_failure(to: &str, error: &LinkError) -> ApiError {
 pub(crate) fn rejection_failure(rejection: &Rejection) -> ApiError {
     let kind = match rejection {
         Rejection::Management(
-            ManagementRejection::NoSuchHostConfig(_) | ManagementRejection::NoSuchOperator(_),
+            ManagementRejection::NoSuchHostConfig(_)
+            | ManagementRejection::NoSuchOperator(_)
+            | ManagementRejection::NoSuchToken(..)
+            | ManagementRejection::NoSuchRole(..),
         ) => FailureKind::NotFound,
         Rejection::NoSuchAddress(_)
         | Rejection::NoSuchObject(_)

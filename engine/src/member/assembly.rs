@@ -4,6 +4,7 @@ use super::MemberConfig;
 use super::compat::store_upgrades;
 use super::records::store_group_size;
 use crate::access::Access;
+use crate::access_tokens::AccessTokens;
 use crate::addresses::Addresses;
 use crate::admission::{Admission, DomainStore};
 use crate::approvals::Approvals;
@@ -116,6 +117,8 @@ pub(super) fn assemble(
         feature!(Rotation, cx, token, keys, local_changes, quorum, keyring, audit, serving, config.dir);
     let ceremonies = feature!(Ceremonies, cx, token, index, local_changes, quorum, keyring, audit, rotation);
     let logins = feature!(Logins, cx, keys, quorum, keyring, quotas, serving);
+    let access_tokens =
+        feature!(AccessTokens, cx, quorum, audit, quotas, primary, serving, router, config.key_fetcher);
     let addresses = feature!(Addresses, cx, primary, serving);
     let admission = Arc::new(Admission::new(
         cx.clone(),
@@ -226,6 +229,7 @@ pub(super) fn assemble(
     tasks.spawn(scrubber.clone().run());
     tasks.spawn_at_once(cx.consensus.clone().reclaim_disk_loop());
     tasks.spawn(backups.clone().close_abandoned_loop());
+    access_tokens.spawn_tasks(tasks);
     primary.spawn_tasks(tasks);
     serving.spawn_tasks(tasks);
     rotation.spawn_tasks(tasks);
@@ -243,6 +247,7 @@ pub(super) fn assemble(
         serving,
         router,
         access,
+        access_tokens,
         rotation,
         logins,
         addresses,

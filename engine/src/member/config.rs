@@ -4,6 +4,7 @@
 //! set. They add the secrets last, because reading those may need a device or another user's rights, and most commands
 //! only look for the socket. Until then the type is `MemberConfig<()>`, with which no member can be started.
 
+use crate::access_tokens::KeyFetcher;
 use crate::addresses::AddressHost;
 use crate::raft::{Timings, TimingsError, check_timings};
 use crate::transport::pki::kmip::{host_names, is_host_name};
@@ -40,6 +41,8 @@ pub struct MemberConfig<D = Domain> {
     pub monitored_interfaces: Vec<String>,
     /// Holds virtual addresses on its machine. Without one, this member is passed over as a holder.
     pub address_host: Option<Arc<dyn AddressHost>>,
+    /// Fetches the keys of the issuers of JWTs. Without one, only the bindings with given keys work at this member.
+    pub key_fetcher: Option<Arc<dyn KeyFetcher>>,
     /// How it is run, for the advice of `status`. The member adds its socket.
     pub deployment: Option<Deployment>,
 }
@@ -83,6 +86,7 @@ impl MemberConfig<()> {
             timings: Timings::default(),
             monitored_interfaces: Vec::new(),
             address_host: None,
+            key_fetcher: None,
             deployment: Some(Deployment::default()),
         }
     }
@@ -121,6 +125,7 @@ impl MemberConfig<()> {
             timings: self.timings,
             monitored_interfaces: self.monitored_interfaces,
             address_host: self.address_host,
+            key_fetcher: self.key_fetcher,
             deployment: self.deployment,
         }
     }

@@ -83,6 +83,14 @@ impl Primary {
         }
     }
 
+    /// Waits until the members in sync have stored what this one has applied, so that whichever of them survives has it.
+    /// One that does not answer is passed over.
+    pub async fn store_at_members_in_sync(&self) {
+        let (members, index) = self.cx.state.read(|state| (state.in_sync(), state.applied()));
+        let stored = join_all(members.into_iter().map(|member| self.has_stored(member, index)));
+        let _ = timeout(limits::MEMBER_DEAD, stored).await;
+    }
+
     /// A silent member is not asked, because the confirmations of the others would wait for its timeout.
     pub(super) async fn has_stored(&self, member: MemberId, index: LogIndex) -> bool {
         if member == self.cx.me {

@@ -238,9 +238,11 @@ impl Dispatcher {
                 self.primary.wait_until_final(removed).await
             }
             ClientRequest::Management(request) => {
+                crate::access_tokens::check_binding(&request)?;
                 let _names = self.objects.prepare_partition_change(&request).boxed().await?;
                 self.access.execute_management(*request, id, issuer).await
             }
+            ClientRequest::Tokens(request) => self.access_tokens.execute(*request, id, issuer).boxed().await,
             ClientRequest::Approval(call) => self.approvals.execute(*call).boxed().await,
             ClientRequest::Clients => self.access.clients().await,
             ClientRequest::SetWeight { member, weight } => {

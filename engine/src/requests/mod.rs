@@ -37,6 +37,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::access::Access;
+use crate::access_tokens::AccessTokens;
 use crate::addresses::Addresses;
 use crate::admission::Admission;
 use crate::approvals::Approvals;
@@ -76,6 +77,11 @@ impl Service {
             let caller = Caller::Program(rustix::process::geteuid().as_raw());
             self.0.execute_and_record(self.admit(&caller, &mut request)?, request).await
         })
+    }
+
+    /// The logins at the HTTP port.
+    pub fn access_tokens(&self) -> &Arc<AccessTokens> {
+        &self.0.access_tokens
     }
 
     fn admit<'a>(&self, caller: &'a Caller, request: &mut ClientRequest) -> ApiResult<Admitted<'a>> {
@@ -333,6 +339,7 @@ pub(crate) struct Dispatcher {
     pub(crate) router: Arc<Router>,
     pub(crate) approvals: Arc<Approvals>,
     pub(crate) access: Arc<Access>,
+    pub(crate) access_tokens: Arc<AccessTokens>,
     pub(crate) rotation: Arc<Rotation>,
     pub(crate) logins: Arc<Logins>,
     pub(crate) addresses: Arc<Addresses>,

@@ -143,6 +143,7 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         Command::AddOperator { name, tls, is_read_only } => {
             state.add_operator(name, tls, &OperatorRole::of_group(is_read_only))
         }
+        Command::Tokens(change) => state.change_tokens(change),
         Command::Approval(at, change) => state.change_approvals(at, *change),
         Command::Manage { request, change } => state.manage(index, &request, *change),
         Command::SetServingRole { member, serving_role } => {

@@ -47,6 +47,7 @@ pub use access::kmip_authority::KmipAuthorityChange;
 pub use access::operators::OperatorLimit;
 pub use access::partition_pins::{OldPin, PinId};
 pub use access::pins::{AttemptTag, Pin, PinChange, PinHash, Pins};
+pub use access::token_table::{StoredToken, TokenTable};
 pub use access::{Access, ManagementRejection};
 pub use approvals::{ApprovalRejection, Approvals};
 pub use command::rejection::Rejection;
@@ -239,6 +240,7 @@ pub struct State {
     clients: access::clients::Clients,
     suspension: Arc<access::suspension::Suspension>,
     suspended_operators: Arc<std::collections::BTreeSet<keyraft_core::domain::Name>>,
+    http_logins: access::http_logins::HttpLogins,
     admissions: access::Admissions,
     pins: access::partition_pins::PartitionPins,
     kmip_authorities: access::kmip_authority::KmipAuthorities,

@@ -132,6 +132,7 @@ pub fn of_request(request: &ClientRequest) -> Coverage {
         R::Operator(call) => of_slot_request(&call.request),
         R::Once(_, request) | R::Issued(.., request) => of_request(request),
         R::Approval(_) | R::AwaitFinality(_) => Drawn,
+        R::Tokens(_) => Drawn,
         R::Management(request) => of_management(request),
         R::Synchronize
         | R::Scrub(ScrubRequest::Begin { .. })
@@ -304,6 +305,7 @@ fn of_management_change(change: &ManagementChange) -> Coverage {
         C::SetOperatorScope(..) => CERTIFIES,
         C::SetApprovalRule(..) | C::DeclareMachine(..) | C::ResumeClients(_) => Drawn,
         C::SuspendOperator(_) | C::ResumeOperator(_) | C::SetMachine(..) => Drawn,
+        C::HttpLogin(..) => Drawn,
         C::SetQuotas { .. } | C::ResetQuotas(_) => LIMITS,
     }
 }

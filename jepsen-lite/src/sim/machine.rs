@@ -121,6 +121,7 @@ fn config(index: MachineIndex, dir: PathBuf, token: &Arc<ModelToken>) -> Result<
         kmip: None,
         monitored_interfaces: Vec::new(),
         address_host: None,
+        key_fetcher: None,
         deployment: None,
     })
 }

@@ -141,6 +141,7 @@ impl Group {
             kmip: None,
             monitored_interfaces: Vec::new(),
             address_host: None,
+            key_fetcher: None,
             deployment: None,
         };
         self.configs.insert(id, config);

@@ -50,6 +50,8 @@ pub enum Feature {
     Transactions,
     /// A grant can name keys, rings, values and operations.
     Scopes,
+    /// Clients log in with access tokens and JWTs, and need no TLS key.
+    AccessTokens,
 }
 
 impl Feature {
@@ -63,6 +65,7 @@ impl Feature {
             Self::KeyUses => 9,
             Self::SuspendedOperators | Self::ProtectedRestrictions | Self::KmipSearches => 9,
             Self::FormerAuditLogs => 9,
+            Self::AccessTokens => 9,
             Self::ClientOrigins => 9,
             Self::ObjectSearches | Self::Scopes => 9,
             Self::OpenItems | Self::Transactions => 9,
@@ -128,7 +131,9 @@ released_variants! {
         | Sha3_384 | Sha3_512;
     HostConfigEdit: Set | AddCluster | MoveCluster | RemoveCluster | AddServer | RemoveServer | RemoveClusters
         | RemoveServers;
+    HttpLoginChange: AddClient | RevokeTokens | Bind | Unbind;
     IsolatedService: Serve | Fence;
+    IssuerKeys: Given | Fetched;
     KeyAlgorithm: Aes | GenericSecret | Rsa | Ec | Ed25519 | MlDsa | MlKem | SlhDsa | Ed448 | X25519 | X448 | Hmac;
     KeyDefaults: Protected | Readable;
     LeaveReason: Unreachable | TokenFailed | Stopped | HistoryDiffers;
@@ -154,6 +159,8 @@ released_variants! {
     ServingRole: Active | Standby;
     SlhDsa: Sha2_128s | Shake128s | Sha2_128f | Shake128f | Sha2_192s | Shake192s | Sha2_192f | Shake192f
         | Sha2_256s | Shake256s | Sha2_256f | Shake256f;
+    TokenChange: Add | Renew | Revoke | Drop;
+    TokenOrigin: Operator | Certificate | Jwt;
     WayOut: HostMemory | OtherAttributes | OtherType | OtherLength | OtherMechanism | Copy | ChangedAttributes
         | Derivation | Wrapping | Reading;
     WeakKeys: Refuse | Allow;
@@ -186,6 +193,7 @@ impl ManagementChange {
                 ClientChange::Renew(..) | ClientChange::SetKeys(_) | ClientChange::Connected(_),
             ) => Feature::Base,
             Self::DeclareMachine(..) => Feature::Finality,
+            Self::HttpLogin(..) => Feature::AccessTokens,
             Self::SetMachine(..) => Feature::ClientOrigins,
             Self::ResumeClients(_) => Feature::SuspendedClients,
             Self::SuspendOperator(_) | Self::ResumeOperator(_) => Feature::SuspendedOperators,
@@ -220,6 +228,7 @@ impl GuardedAction {
             Invite(..) | RemoveMember(_) | AcceptTokens(_) | SetOption(_) | SetRule(..) => Feature::Base,
             SetRecoveryKeys(_) => Feature::Base,
             ResumeClients(_) => Feature::SuspendedClients,
+            IssueToken(..) | BindJwt(..) => Feature::AccessTokens,
             ResumeOperator(_) => Feature::SuspendedOperators,
             ChangeValues(..) => Feature::Transactions,
         }

@@ -33,7 +33,7 @@ pub enum Revocation {
     /// A client was removed.
     #[display("the removal of the client '{_0}'")]
     Client(ApplicationName),
-    /// A client has lost a TLS key, or its login by certificate.
+    /// A client has lost a TLS key, an access token, a JWT binding, or its login by certificate.
     #[display("the end of a credential of the client '{_0}'")]
     Credential(ApplicationName),
     /// An operator was removed or suspended, or has another key or other partitions.

@@ -29,6 +29,9 @@ pub use self::{clients::*, host_port::HostPort, keys::*, tokens::*};
 
 pub use crate::compat::{features::*, release::*};
 pub use ability::{Ability, members_by_ability};
+pub use access_token::{
+    AccessToken, Accessor, HttpLoginChange, TokenChange, TokenLife, TokenOrigin, TokenText,
+};
 pub use approval::*;
 pub use attribute::{AttributeRecord, AttributeType, AttributeValue, Attributes, ObjectClass};
 pub use client::{
@@ -54,6 +57,7 @@ pub use ids::{
     ClientId, ClusterEpoch, Fingerprint, Generation, GroupId, LogIndex, MemberId, ObjectId, RequestId,
     Version,
 };
+pub use jwt_binding::{BoundRole, IssuerKeys, JwtBinding, KeyAddress};
 pub use key_types::{
     Curve, HmacHash, KeyAlgorithm, MlDsa, MlKem, ParameterSet, RSA_BITS, RSA_EXPONENT, RSA_MAX_BITS,
     RSA_NUMBERS, SlhDsa, WEAK_RSA_BITS,

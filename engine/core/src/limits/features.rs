@@ -17,6 +17,21 @@ pub const APPROVAL_STEPS_MAX_BYTES: usize = 16 * 1024;
 /// How often the primary looks for expired requests.
 pub const APPROVAL_EXPIRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(2);
 
+// Limits of access tokens and JWT bindings.
+
+/// The access tokens of a group.
+pub const ACCESS_TOKENS_MAX: usize = 131_072;
+/// Those of one client.
+pub const ACCESS_TOKENS_EACH_MAX: usize = 16_384;
+/// The lifetime of an access token with all its renewals, seconds.
+pub const ACCESS_TOKEN_LIFE_MAX_SECONDS: u32 = 366 * 86_400;
+/// The JWT bindings of a group.
+pub const JWT_BINDINGS_MAX: usize = 4096;
+/// Those of one client.
+pub const JWT_BINDINGS_EACH_MAX: usize = 16;
+/// An encoded binding with its keys. It fits into a request for approval.
+pub const JWT_BINDING_MAX_BYTES: usize = 12 * 1024;
+
 // Limits of the audit log.
 
 /// Records that wait for the disk.

@@ -4,6 +4,7 @@
 
 use crate::declaration::modification;
 use crate::{AuditDetails, RequestInfo};
+use keyraft_core::domain::{Accessor, HttpLoginChange};
 use keyraft_core::domain::{
     Certification, ClientChange, GrantScope, GuardedAction, HostConfig, HostConfigEdit, HostSettingsUpdate,
     ManagementChange, NewClient, OperatorRole, OperatorScope, PartitionChange, Resource, RuleScope,
@@ -27,7 +28,8 @@ pub(super) fn info_of_change(change: &ManagementChange) -> RequestInfo<'static> 
         ManagementChange::PutHostConfig { .. } => info.shown_as("settings push"),
         ManagementChange::EditHostConfig { edit, .. } => info.shown_as(command_of(edit)),
         ManagementChange::Certify(.., purpose) => info.issuing_client_key(is_for_client(purpose)),
-        ManagementChange::Client(_, ClientChange::Add(..) | ClientChange::Renew(..)) => {
+        ManagementChange::HttpLogin(_, HttpLoginChange::AddClient(_) | HttpLoginChange::Bind(..))
+        | ManagementChange::Client(_, ClientChange::Add(..) | ClientChange::Renew(..)) => {
             info.issuing_client_key(true)
         }
         _ => info,
@@ -90,6 +92,7 @@ impl AuditDetails {
             C::SetMachine(client, member) => new.with("client", client).with_some("member", *member),
             C::RevokeOldKeys(client) => new.with("client", client),
             C::ResumeClients(client) => new.with_some("principal", client),
+            C::HttpLogin(client, change) => new.with("client", client).http_login(change),
             C::Client(client, change) => new.with("client", client).client(change),
         }
     }
@@ -126,6 +129,25 @@ impl AuditDetails {
             }
             ClientChange::Connected(certificate) => self.with("tls_key", certificate.tls),
             ClientChange::SetKeys(keys) => self.with("keys", keys),
+        }
+    }
+
+    fn http_login(self, change: &HttpLoginChange) -> Self {
+        match change {
+            HttpLoginChange::AddClient(new) => self.new_client(new),
+            HttpLoginChange::RevokeTokens(one) => {
+                self.with("accessor", one.as_ref().map_or("all".into(), Accessor::to_string))
+            }
+            HttpLoginChange::Bind(role, binding) => self
+                .with("jwt_role", role)
+                .with("issuer", &binding.issuer)
+                .with("audience", &binding.audience)
+                .with("subject", &binding.subject)
+                .with_some("claims", binding.claims.iter().map(|(name, value)| format!("{name}={value}")))
+                .with("issuer_keys", &binding.keys)
+                .with("ttl_seconds", binding.life.seconds)
+                .with("max_ttl_seconds", binding.life.max_seconds),
+            HttpLoginChange::Unbind(role) => self.with("jwt_role", role),
         }
     }
 

@@ -7,6 +7,7 @@
 
 mod changes; // what is declared about an operator's stored change
 pub(crate) mod management; // host configurations, partitions, clients and operators
+pub(crate) mod tokens; // access tokens and JWT bindings
 
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::Feature::Base;
@@ -85,6 +86,9 @@ macro_rules! client_requests { ($($others:tt)*) => { collect_requests! { $($othe
     } = 23 => diagnostic(Base).in_conflict(false).sent_by(Senders::AllButSocketUsers),
         fn topology(renew: Option<Vec<u8>>) -> SignedTopology { Answer::Topology(signed) => signed }
             for ClientRequest::Topology { application: None, host_config: None, renew };
+
+    /// Issues, lists and commits access tokens, and lists JWT bindings.
+    Tokens(request: Box<crate::TokenRequest>) = 62 => request.info();
 
     /// When the certificates of KMIP ports and clients expire.
     Certificates = 46 => diagnostic(Base),

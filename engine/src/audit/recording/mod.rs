@@ -3,6 +3,7 @@
 pub(crate) mod callers; // records without an executed request
 pub(crate) mod fingerprints; // the fingerprints of the keys in records
 mod late_results; // the results that a crash has lost
+mod logins; // logins at the HTTP port
 pub(crate) mod origins; // which records show that a key came into the group, or left it
 pub(crate) mod reads; // which reads of values are recorded, and which are counted (pure)
 pub(crate) mod requests; // what is recorded about each request (pure)

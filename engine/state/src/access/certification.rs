@@ -5,7 +5,7 @@
 use crate::access::clients::OldKeys;
 use crate::{Rejection, State};
 use keyraft_core::domain::{
-    ApplicationName, Certification, ClientRole, Fingerprint, LogIndex, Name, PartitionId, Principal,
+    ApplicationName, Certification, ClientRole, Feature, Fingerprint, LogIndex, Name, PartitionId, Principal,
 };
 use keyraft_core::limits::OLD_CLIENT_KEYS_MAX;
 
@@ -90,6 +90,13 @@ impl State {
         applications.remove(name.clone())?;
         applications.add(name.clone(), tls, self.clients_max())?;
         self.applications = applications;
+        if !keep_old {
+            self.end_tokens_of(&name);
+        }
+        if previous.is_placeholder() && self.supports(Feature::AccessTokens) {
+            self.forget_unlisted_keys(&name);
+            return Ok(());
+        }
         let old = self
             .clients
             .old_keys

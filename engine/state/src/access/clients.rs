@@ -124,6 +124,7 @@ impl State {
     /// Restores the invariant after a client's TLS keys have changed.
     pub(crate) fn forget_unlisted_keys(&mut self, name: &ApplicationName) {
         self.forget_issuers_of_unlisted_keys(name);
+        self.forget_ended_tokens(name);
         let Some(mut details) = self.clients.details.get(name).cloned() else { return };
         details
             .overlaps
@@ -230,7 +231,10 @@ impl State {
         self.replace_client_key(name.clone(), certificate.tls, true)?;
         let details = self.clients.details.entry(name.clone()).or_default();
         let newest = details.certificate.insert(certificate).tls;
-        let Some(end) = end else { return self.revoke_old_keys(name.clone()) };
+        let Some(end) = end else {
+            self.end_tokens_of(name);
+            return self.revoke_old_keys(name.clone());
+        };
         if let Some(old) = self.clients.old_keys.get_mut(name) {
             old.valid.retain(|tls| *tls != newest);
             for tls in &old.valid {

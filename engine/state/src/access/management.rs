@@ -72,6 +72,7 @@ impl State {
         self.forget_suspended_client(&name);
         self.clients.details.remove(&name);
         self.origins.forget(&name);
+        self.forget_http_logins(&name);
         Ok(Effects { group_data_changed: self.access.bindings.remove(&name).is_some(), ..Effects::default() })
     }
 
@@ -92,6 +93,7 @@ impl State {
             ManagementChange::Partition(name, change) => self.change_partition(index, name, change),
             ManagementChange::Certify(name, tls, purpose) => self.certify(index, name, tls, purpose),
             ManagementChange::Client(name, change) => self.change_client(index, name, change),
+            ManagementChange::HttpLogin(name, change) => self.change_http_login(index, name, change),
             ManagementChange::RevokeOldKeys(name) => self.revoke_old_keys(name),
             ManagementChange::ResumeClients(client) => self.resume_clients(client),
             ManagementChange::SetMachine(client, member) => self.set_machine(client, member),
@@ -188,10 +190,11 @@ impl State {
             return Err(Rejection::NoSuchClient(name));
         }
         let client = Principal::of_application(&name);
-        match method {
-            LoginMethod::Certificate => self.access.certificate_logins.insert(client),
-            LoginMethod::Pin => self.access.certificate_logins.remove(&client),
-        };
+        if method == LoginMethod::Certificate {
+            self.access.certificate_logins.insert(client);
+        } else if self.access.certificate_logins.remove(&client).is_some() {
+            self.end_tokens_of(&name);
+        }
         Ok(())
     }
 

@@ -10,6 +10,7 @@
 pub(crate) mod authority; // rotation of the CA
 pub(crate) mod certification; // new TLS keys of clients and operators
 pub(crate) mod clients; // the keys, settings and certificates of clients
+pub(crate) mod http_logins; // access tokens and JWT bindings
 pub(crate) mod kmip_authority; // the CA of the KMIP ports
 pub(crate) mod management; // host configurations and bindings
 pub(crate) mod operators; // operators and their roles
@@ -17,6 +18,7 @@ pub(crate) mod origins; // who has added a client, and whose machine it belongs 
 pub(crate) mod partition_pins; // the PINs of all partitions, and old PINs
 pub(crate) mod pins; // PINs, and counters of wrong ones
 pub(crate) mod suspension; // the clients and operators that are refused for the time being
+pub(crate) mod token_table; // a bounded table of access tokens
 
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::domain::{
@@ -145,4 +147,24 @@ pub enum ManagementRejection {
          join with --partition {0}"
     )]
     PartitionInUse(Name),
+    #[error(
+        "the client '{0}' logs in with a PIN, and access tokens have none: to let it do without, run 'keyraft client \
+         set {0} --login certificate'"
+    )]
+    NeedsPin(ApplicationName),
+    #[error("the client '{0}' has no access token with the accessor {1}: see 'keyraft client tokens {0}'")]
+    NoSuchToken(ApplicationName, keyraft_core::domain::Accessor),
+    #[error(
+        "this access token of the client '{0}' was revoked, or its certificate or binding has ended or is suspended"
+    )]
+    TokenEnded(ApplicationName),
+    #[error("the client '{0}' has no JWT binding with the role '{1}': see 'keyraft client jwt-bindings'")]
+    NoSuchRole(ApplicationName, Name),
+    #[error("the role '{0}' belongs to the client '{1}': use another role")]
+    RoleInUse(Name, ApplicationName),
+    #[error(
+        "a client has at most {each} JWT bindings, and a group {all}: remove one with 'keyraft client unbind-jwt'",
+        each = keyraft_core::limits::JWT_BINDINGS_EACH_MAX, all = keyraft_core::limits::JWT_BINDINGS_MAX
+    )]
+    TooManyRoles,
 }

@@ -38,6 +38,7 @@ impl State {
                 details: self.clients.details.get(name).cloned().unwrap_or_default(),
                 origin: self.origins.0.get(name).cloned().unwrap_or_default(),
                 old_keys: self.clients.old_keys_of(name).to_vec(),
+                limited_login_issuer: self.limited_login_issuer(name),
             };
             (name.clone(), record)
         })
@@ -73,6 +74,7 @@ impl State {
             Command::AddClient { name, .. } => name,
             Command::Manage { change, .. } => match &**change {
                 ManagementChange::Certify(name, ..) | ManagementChange::Client(name, _) => name,
+                ManagementChange::HttpLogin(name, _) => name,
                 _ => return None,
             },
             _ => return None,
@@ -82,6 +84,7 @@ impl State {
 
     /// A command that was rejected or repeated has listed no key, so its sender takes nobody's place.
     pub(crate) fn record_issuer(&mut self, KeyBefore(client, before): KeyBefore, issuer: KeyIssuer) {
+        self.record_binder(&issuer);
         let Some(tls) = self.applications.key_of(&client).filter(|tls| Some(*tls) != before) else { return };
         let origin = self.origins.of_mut(client);
         if before.is_none() {
@@ -219,7 +222,9 @@ mod tests {
             machine: Some(MemberId(u64::MAX)),
             issuers: keys.iter().map(|tls| (*tls, issuer(&long))).collect(),
         };
-        let bytes = encoded_len(&(name(&long), ClientRecord { details, origin, old_keys: keys }));
+        let record =
+            ClientRecord { details, origin, old_keys: keys, limited_login_issuer: Some(issuer(&long).who) };
+        let bytes = encoded_len(&(name(&long), record));
         let page_bytes = bytes.expect("encodes") * usize::from(limits::CLIENT_RECORDS_PAGE_MAX);
         assert!(page_bytes < limits::FRAME_MAX_BYTES * 9 / 10, "{page_bytes}");
     }

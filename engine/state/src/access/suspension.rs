@@ -27,6 +27,7 @@ pub(crate) struct Suspension {
 
 impl State {
     pub(crate) fn suspend_clients(&mut self) {
+        self.suspend_http_logins();
         let keys = |name, newest| self.clients.old_keys_of(name).iter().copied().chain([newest]).collect();
         self.suspension = Arc::new(Suspension {
             applications: self
@@ -39,11 +40,16 @@ impl State {
         });
     }
 
-    /// The applications with a listed TLS key that is suspended, by name.
+    /// The applications with a listed TLS key or a JWT binding that is suspended, by name.
     pub fn suspended_applications(&self) -> impl Iterator<Item = &ApplicationName> {
         let all = self.suspension.applications.iter();
-        all.filter(|(name, keys)| keys.iter().any(|tls| self.lists_client_key(name, *tls)))
-            .map(|(name, _)| name)
+        let bound = BTreeSet::from_iter(
+            self.jwt_bindings().filter(|(_, it)| it.is_suspended).map(|(_, it)| &it.client),
+        );
+        all.filter(move |(name, keys)| {
+            bound.contains(name) || keys.iter().any(|tls| self.lists_client_key(name, *tls))
+        })
+        .map(|(name, _)| name)
     }
 
     /// True if an application may use this TLS key again once it is resumed.
@@ -92,6 +98,7 @@ impl State {
         let role = self.operator_role(&name)?;
         if Arc::make_mut(&mut self.suspended_operators).insert(name.clone()) {
             self.drop_approvals_of_suspended(&name);
+            self.revoke_tokens_issued_by(&Principal::of_operator(&name));
             if role == OperatorRole::of_group(false) {
                 self.invites.clear();
             }
@@ -121,6 +128,7 @@ impl State {
             return Err(crate::malformed("a client is named uid:N or client:NAME"));
         }
         self.check_client(client.as_ref())?;
+        self.resume_bindings(client.as_ref());
         let Suspension { applications, resumed_users, .. } = Arc::make_mut(&mut self.suspension);
         match (client.as_ref().and_then(Principal::application), client, resumed_users.as_mut()) {
             (Some(name), ..) => _ = applications.remove(&name),

@@ -240,6 +240,14 @@ impl State {
             A::ReplaceClient(name, _) | A::LoginByCertificate(name) | A::ReadableKeys(name) => {
                 self.check_client(Some(&Principal::of_application(&name)))
             }
+            A::IssueToken(name, life) => {
+                life.check().map_err(Rejection::Malformed).and(self.check_needs_no_pin(&name))
+            }
+            A::BindJwt(name, role, binding) => copy.change_http_login(
+                index,
+                name,
+                keyraft_core::domain::HttpLoginChange::Bind(role, binding),
+            ),
             A::ResumeClients(client) => copy.resume_clients(client),
             A::ResumeOperator(name) => copy.resume_operator(&name),
             A::AddOperator(name, key, role) => copy.add_operator(name, key, &role).map(drop),

@@ -9,6 +9,7 @@ use keyraft_core::domain::{
     GuardedAction as A, KeyDefaults, Name, ObjectClass, ObjectId, OperatorRole, PartitionChange, PartitionId,
     Principal, RuleScope,
 };
+use keyraft_core::domain::{TokenChange, TokenOrigin};
 use keyraft_core::limits;
 
 use super::StepId;
@@ -103,7 +104,11 @@ impl State {
             A::AddClient(name, _, new) => {
                 BTreeMap::from_iter(self.approvals.rule_named(new.partition.as_ref().unwrap_or(name)))
             }
-            A::ReplaceClient(name, _) | A::LoginByCertificate(name) | A::ReadableKeys(name) => {
+            A::ReplaceClient(name, _)
+            | A::LoginByCertificate(name)
+            | A::ReadableKeys(name)
+            | A::IssueToken(name, _)
+            | A::BindJwt(name, ..) => {
                 let grants = self.partitions.grants().of(&Principal::of_application(name));
                 grants.into_iter().filter_map(|(partition, _)| self.rule_in(partition)).collect()
             }
@@ -146,6 +151,7 @@ impl State {
             A::AddOperator(name, key, _) | A::ReplaceOperator(name, key) => {
                 self.access.has_operator(name, *key)
             }
+            A::BindJwt(name, role, binding) => self.is_bound(name, role, binding),
             A::ResumeClients(client) => !self.has_suspended(client.as_ref()),
             A::ResumeOperator(name) => !self.is_suspended_operator(name),
             A::RemoveMember(member) => self.member(*member).is_none(),
@@ -342,6 +348,11 @@ impl State {
                 P::ClearAttempts | P::ForgetAttempt(_) => None,
             },
             C::Manage { change, .. } => A::of_change(change),
+            C::Tokens(TokenChange::Add { token, .. }) if matches!(token.origin, TokenOrigin::Operator(_)) => {
+                Some(A::IssueToken(token.client.clone(), token.life))
+            }
+            // A login needs a TLS key or a binding that was approved.
+            C::Tokens(_) => None,
             C::SetOption(option) => A::of_option(*option),
             C::Invite { expires, at, serving_role, .. } => {
                 Some(A::Invite(expires.0.saturating_sub(at.0) / 1000, *serving_role))

@@ -213,6 +213,8 @@ pub enum Command {
     Issued(keyraft_core::domain::KeyIssuer, Option<RequestContext>, Inner),
     /// Changes the requests that wait for approval, at this time by the primary's clock.
     Approval(UnixMillis, Box<keyraft_core::domain::ApprovalChange>),
+    /// Adds, renews or ends access tokens.
+    Tokens(keyraft_core::domain::TokenChange),
     /// Changes a PIN, or the counters of wrong ones.
     ChangePin {
         /// Who makes the change or the attempt, and where.

@@ -87,6 +87,7 @@ impl fmt::Display for Command {
             Self::RequestReadmission { member } => write!(f, "RequestReadmission {member}"),
             Self::ReplaceAuthority(authority) => write!(f, "ReplaceAuthority {}", authority.generation),
             Self::ChangeKmipAuthority(change) => write!(f, "ChangeKmipAuthority {change}"),
+            Self::Tokens(change) => write!(f, "{entry} {change}"),
             Self::Lock(change) => write!(f, "Lock {change}"),
             Self::Approval(_, change) => write!(f, "Approval {change}"),
             Self::MarkTerm(_) => f.write_str("MarkTerm"),

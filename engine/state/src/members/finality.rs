@@ -15,6 +15,7 @@ use keyraft_core::domain::{
     AbsentMachine, Feature, Fingerprint, GrantScope, JoinSecretCheck, LogIndex, MachineState,
     ManagementChange, MemberId, MemberInfo, Name, PartitionChange, PartitionId, Principal, Revocation, Role,
 };
+use keyraft_core::domain::{HttpLoginChange, TokenChange};
 use keyraft_core::limits;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,6 +137,7 @@ impl State {
                 role,
                 change: PinChange::Set { .. } | PinChange::SetKeepingOld { .. },
             } => Some(Revocation::Pin(name(by.partition)?, *role)),
+            Command::Tokens(TokenChange::Revoke(client, _)) => Some(Revocation::Credential(client.clone())),
             Command::RemoveClient { name } => Some(Revocation::Client(name.clone())),
             Command::RemoveMember { member } | Command::EndMembership { member, .. } => {
                 Some(Revocation::Member(*member))
@@ -154,6 +156,9 @@ impl State {
                 let (id, _) = self.partitions.named(name).ok()?;
                 self.role_in(client, id)? > *role
                     || GrantScope::widens(scope.as_ref(), self.scope_of(client, id))
+            }
+            ManagementChange::HttpLogin(client, HttpLoginChange::Bind(role, binding)) => {
+                self.jwt_binding(role).is_some() && !self.is_bound(client, role, binding)
             }
             ManagementChange::SetLogin { client, method } => {
                 self.access.login_method(&Principal::of_application(client)) != *method

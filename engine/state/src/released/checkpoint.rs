@@ -23,6 +23,7 @@ use std::fmt;
 /// What the state has gained since level 7. A new field stays empty until the group has its feature.
 struct NewerParts {
     history: History,
+    http_logins: crate::access::http_logins::HttpLogins,
     admissions: crate::access::Admissions,
     suspension: std::sync::Arc<crate::access::suspension::Suspension>,
     suspended_operators: std::sync::Arc<std::collections::BTreeSet<keyraft_core::domain::Name>>,
@@ -50,13 +51,14 @@ keyraft_core::numbered_fields!(stored NewerParts {} optional {
     6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits,
     10 => finality, 11 => deleted, 12 => retirements, 13 => suspension, 14 => former_members,
     15 => admissions, 16 => key_uses, 17 => suspended_operators, 18 => origins, 19 => leases, 20 => earlier,
-    25 => scopes
+    25 => scopes, 26 => http_logins
 });
 
 impl NewerParts {
     fn of(state: &State) -> Self {
         Self {
             history: state.history.clone(),
+            http_logins: state.http_logins.clone(),
             admissions: state.admissions.clone(),
             suspension: state.suspension.clone(),
             suspended_operators: state.suspended_operators.clone(),
@@ -84,6 +86,7 @@ impl NewerParts {
         let deleted;
         Self {
             history: state.history,
+            http_logins: state.http_logins,
             admissions: state.admissions,
             suspension: state.suspension,
             suspended_operators: state.suspended_operators,
@@ -136,7 +139,7 @@ macro_rules! released_parts {
 released_parts! {
     State {
         level: _, history: _, erasure: _, revisions: _, is_marked_formed: _, recovery: _, recorded_uses: _,
-        suspension: _, suspended_operators: _, former_members: _, admissions: _,
+        suspension: _, suspended_operators: _, former_members: _, admissions: _, http_logins: _,
         applied, group, options, members: Members(members), next_member, invites, fence, vacancies, objects, pending,
         object_ids: ObjectIds { next: next_object, reserved },
         requests, quotas, backups, deleted, applications, kmip_authorities, smks, rotation, lock,

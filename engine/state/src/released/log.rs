@@ -166,6 +166,7 @@ log_format! {
     50 RenewLease(author, lease) needs Transactions;
     51 ExpireLeases(at, leases) needs Transactions;
     52 DropEarlierContents(partition) needs Transactions;
+    53 Tokens(change) needs AccessTokens;
 }
 
 keyraft_core::released_variants! {

@@ -8,6 +8,7 @@ use crate::domain::{
     LoginMethod, ManagementChange, MemberId, Name, NewClient, ObjectId, OperatorRole, OperatorScope,
     PartitionChange, PartitionId, Principal, Role, RuleScope, ServingRole,
 };
+use crate::domain::{HttpLoginChange, JwtBinding, TokenLife};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -58,6 +59,10 @@ pub enum GuardedAction {
     ResumeOperator(Name),
     /// Replaces and deletes values together.
     ChangeValues(Name, Vec<ObjectId>),
+    /// Issues an access token for a client. Each run of the command makes another one, so the token is not named.
+    IssueToken(Name, TokenLife),
+    /// Binds a role to a client.
+    BindJwt(Name, Name, Box<JwtBinding>),
 }
 
 impl GuardedAction {
@@ -76,6 +81,11 @@ impl GuardedAction {
             }
             M::Client(name, ClientChange::SetKeys(KeyDefaults::Readable)) => Self::ReadableKeys(name),
             M::SetLogin { client, method: LoginMethod::Certificate } => Self::LoginByCertificate(client),
+            M::HttpLogin(name, HttpLoginChange::AddClient(new)) => {
+                Self::AddClient(name.clone(), Fingerprint::placeholder(&name), new)
+            }
+            M::HttpLogin(name, HttpLoginChange::Bind(role, binding)) => Self::BindJwt(name, role, binding),
+            M::HttpLogin(_, HttpLoginChange::RevokeTokens(_) | HttpLoginChange::Unbind(_)) => return None,
             M::RemoveOperator(name) => Self::RemoveOperator(name),
             M::SetOperatorScope(name, scope) => Self::SetOperatorScope(name, scope),
             M::SetApprovalRule(scope, rule) => Self::SetRule(scope, rule),

@@ -206,6 +206,20 @@ impl fmt::Display for GuardedAction {
                 }
                 _ => write!(f, "set {} for {objects} of the partition '{name}'", change.detail()),
             },
+            Self::AddClient(name, key, NewClient { partition, role, scope, .. }) if key.is_placeholder() => {
+                write!(
+                    f,
+                    "add the client '{name}' as {role} of the partition '{}'{}, without a TLS key",
+                    partition.as_ref().unwrap_or(name),
+                    GrantScope::clause(scope.as_ref())
+                )
+            }
+            Self::IssueToken(name, life) => {
+                write!(f, "give the requester an access token of the client '{name}' for {life}")
+            }
+            Self::BindJwt(name, role, binding) => {
+                write!(f, "let JWTs log in as the client '{name}' under the role '{role}', with {binding}")
+            }
             Self::AddClient(name, key, NewClient { partition, role, login, keys, scope, .. }) => write!(
                 f,
                 "add the client '{name}' as {role} of the partition '{}'{}, with login by {login}, {keys} keys and the \

@@ -154,6 +154,8 @@ pub struct ClientRecord {
     pub origin: ClientOrigin,
     /// The TLS keys that are listed beside its newest one. Their overlaps may have ended.
     pub old_keys: Vec<Fingerprint>,
+    /// A limited operator that has issued one of its access tokens, or has made one of its JWT bindings.
+    pub limited_login_issuer: Option<Principal>,
 }
 
 impl From<ClientDetails> for ClientRecord {
@@ -162,6 +164,7 @@ impl From<ClientDetails> for ClientRecord {
             old_keys: details.overlaps.keys().copied().collect(),
             details,
             origin: ClientOrigin::default(),
+            limited_login_issuer: None,
         }
     }
 }

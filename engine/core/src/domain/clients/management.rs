@@ -18,8 +18,8 @@ use crate::domain::host_config::{HostConfig, HostConfigEdit};
 use crate::domain::ids::MemberId;
 use crate::domain::name::{ApplicationName, Name};
 use crate::domain::{
-    ApprovalRule, ClientChange, ClientRole, Fingerprint, OperatorRole, OperatorScope, PartitionChange,
-    Revocation, RuleScope,
+    ApprovalRule, ClientChange, ClientRole, Fingerprint, HttpLoginChange, OperatorRole, OperatorScope,
+    PartitionChange, Revocation, RuleScope,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -81,6 +81,8 @@ pub enum ManagementChange {
     ResumeOperator(Name),
     /// Records to which member's machine a client belongs, or with None that it belongs to none.
     SetMachine(ApplicationName, Option<MemberId>),
+    /// Adds the named client without a TLS key, or changes its access tokens and JWT bindings.
+    HttpLogin(ApplicationName, HttpLoginChange),
 }
 
 /// What a new TLS key is for. The order of the variants is the log format.
@@ -143,6 +145,8 @@ impl ManagementChange {
             C::SetLogin { client, method: LoginMethod::Pin }
             | C::RevokeOldKeys(client)
             | C::Client(client, ClientChange::Renew(_, None)) => Revocation::Credential(client.clone()),
+            C::HttpLogin(_, HttpLoginChange::AddClient(_)) => return None,
+            C::HttpLogin(client, _) => Revocation::Credential(client.clone()),
             C::RemoveOperator(name) | C::SuspendOperator(name) | C::SetOperatorScope(name, _) => {
                 Revocation::Operator(name.clone())
             }
@@ -171,6 +175,7 @@ impl ManagementChange {
             Self::Partition(_, change) => change.label(),
             Self::Certify(_, _, purpose) => purpose.label(),
             Self::Client(_, change) => change.label(),
+            Self::HttpLogin(_, change) => change.label(),
             Self::RevokeOldKeys(_) => "client set --revoke-old-keys",
             Self::ResumeClients(_) => "client resume",
             Self::SuspendOperator(_) => "operator suspend",

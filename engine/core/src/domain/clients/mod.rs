@@ -5,8 +5,10 @@
 //! by one type, `ManagementChange`, so that one request carries, authorizes and records such a change, and the state
 //! machine applies it once.
 
+pub mod access_token; // the logins that expire
 pub mod client; // clients and operators, with their logins and quotas
 pub mod host_config; // the servers that an application uses, with edits and checks
+pub mod jwt_binding; // which JWTs log in as a client
 pub mod machine_client; // the client of a member's machine
 pub mod management; // changes to host configurations, bindings and operators
 pub mod partition; // partitions, and the roles of their clients

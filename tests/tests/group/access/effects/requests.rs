@@ -56,13 +56,13 @@ const WITHOUT_EFFECT: &str = "ClientRequest: Status Coverage Synchronize StepDow
 /// each role.
 const TRIED_ELSEWHERE: &str =
     "ClientRequest: Invite RemoveMember SetOption SetPin AddClient Adopt CompareAndSet Backup
-    ClientRequest: Lock Approval
+    ClientRequest: Lock Approval Tokens
     SlotRequest: SetPin InitPin InitToken Stream
     KeyManagement: Restore
     CreateMethod: Encapsulate Decapsulate
     ManagementRequest: AddOperator Certify Enroll
     ManagementChange: RemoveOperator SetLogin Certify SetOperatorScope SetApprovalRule ResumeClients
-    ManagementChange: SuspendOperator ResumeOperator
+    ManagementChange: SuspendOperator ResumeOperator HttpLogin
     PartitionChange: Set Delete Unprotect Purge RefuseUnlocked RecordUses
     ClientChange: Add Renew SetKeys
     KeyCopyRequest: Export Import ExportLocked ImportLocked

@@ -158,6 +158,7 @@ fn client_requests(setup: &Setup) -> Vec<(R, Row)> {
         R::ChangeDomain(DomainChange::Remove(_)) =>
             [(R::ChangeDomain(DomainChange::Remove("none".into())), ROOT_TRIES)];
         R::Approval(_) => within(approvals(), |call| R::Approval(call.into()));
+        R::Tokens(_) => within(tokens(), R::from);
         R::Management(_) => within(management(setup), |request| R::Management(request.into()));
         R::Backup(_) => within(backups(setup), R::Backup);
         R::KeyRestore(_) => within(key_restores(setup), |step| R::KeyRestore(step.into()));
@@ -177,6 +178,16 @@ fn approvals() -> Vec<(keyraft_protocol::ApprovalCall, Row)> {
         A::Cancel(..) => [(A::Cancel(id, who()), tries)];
         A::CheckRemoval(_) => [(A::CheckRemoval(MemberId(99)), MANAGES)];
         A::Propose(_) => [(A::Propose(ApprovalChange::Cancel(id, who())), NOBODY)];
+    }
+}
+
+fn tokens() -> Vec<(keyraft_protocol::TokenRequest, Row)> {
+    use keyraft_protocol::TokenRequest as T;
+    rows! { T:
+        T::Issue { .. } => [(T::Issue { client: name("none"), hash: Fingerprint([1; 32]), life: TokenLife::default() }, TRIES)];
+        T::List { .. } => [(T::List { client: None, after: None }, LISTS)];
+        T::Bindings { .. } => [(T::Bindings { after: None }, LISTS)];
+        T::Commit(_) => [(T::Commit(TokenChange::Drop(Vec::new())), NOBODY)];
     }
 }
 
@@ -243,6 +254,8 @@ fn changes() -> Vec<(C, Row)> {
         C::ResetQuotas(_) => [(C::ResetQuotas(Some(client())), MANAGES)];
         C::Certify(..) => [(C::Certify(none(), Fingerprint([0; 32]), Certification::ReplaceOperator), TRIES)];
         C::Client(..) => [(C::Client(none(), ClientChange::SetKeys(KeyDefaults::Readable)), TRIES)];
+        C::HttpLogin(..) => [HttpLoginChange::RevokeTokens(None), HttpLoginChange::Unbind(none())]
+            .map(|change| (C::HttpLogin(none(), change), TRIES));
         C::RevokeOldKeys(_) => [(C::RevokeOldKeys(none()), TRIES)];
         C::SetMachine(..) => [(C::SetMachine(none(), None), TRIES)];
         C::ResumeClients(_) => [(C::ResumeClients(None), MANAGES)];
