@@ -97,6 +97,7 @@ impl Connection {
         let reply = match (mount, &session) {
             ("sys", None) => sys::answer_anybody(&*self.member, &mut request),
             ("sys", Some(_)) => sys::answer(&request),
+            ("secret", Some(session)) => crate::kv::answer(session, &mut request).await,
             _ => Err(Failure::unknown_route()),
         };
         Ok(reply?.with_warning(request.fields.warning(&query)).into_response())

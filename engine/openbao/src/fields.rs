@@ -76,6 +76,12 @@ impl<'a> Fields<'a> {
         Some(value).filter(|value| !matches!(value, Value::Json(json) if json.get() == "null"))
     }
 
+    /// Takes a field if it is null, for a handler to which that differs from an absent one.
+    pub fn take_null(&mut self, name: &str) -> bool {
+        let last = self.0.iter().rfind(|(other, _)| *other == name);
+        matches!(last, Some((_, Value::Json(json))) if json.get() == "null") && self.take(name).is_none()
+    }
+
     /// Takes a field that is no object or array. `kind` completes "must be".
     pub fn parsed<T>(
         &mut self,

@@ -26,6 +26,7 @@
 mod connection; // the way of a request
 mod failure; // errors with their status codes (pure)
 mod fields; // the loosely typed fields of a request (pure)
+mod kv; // secret/
 mod member; // what the translation needs of its member
 mod reply; // the envelope of an answer (pure)
 mod route; // methods, paths and namespaces (pure)

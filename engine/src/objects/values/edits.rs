@@ -145,7 +145,8 @@ impl Values {
             }
             ValueEdit::Configure(_) => {}
         }
-        if draft.versions == before {
+        let is_configured = value.is_some() && matches!(edit, ValueEdit::Configure(_));
+        if draft.versions == before && !is_configured {
             return Ok(ValueStep::Absent);
         }
         if draft.versions.present == before.present && value.is_some_and(|it| it.expiry != Expiry::Never) {

@@ -39,7 +39,7 @@ const WITHOUT_EFFECT: &str = "ClientRequest: Status Coverage Synchronize StepDow
     ClientRequest: SetMemberAddress FixedMember DependentApplications RecordBackup Certificates KmipAuthority OwnList
     ClientRequest: FailedLookups Standing ConflictReport Scrub Dependencies Audit AwaitFinality FindObjects OpenItems
     SlotRequest: Info Login Renew Find Random Reseal Partitions AwaitMembers
-    ValueCall: GrantLease RenewLease AwaitLock
+    ValueCall: GrantLease RenewLease AwaitLock Names
     KeyManagement: ListProtected ListDeleted ListLocks ListFingerprints
     ManagementRequest: Settings Operators Quotas Places Partitions ReadOnlyOperators ClientDetails OperatorRoles Retired
     ManagementRequest: ClientRecords
