@@ -63,6 +63,7 @@ def test_api_server_accepts_the_optional_values(release):
         "storage": {"className": "fast"},
         "backup": {"upload": {"image": "curl", "envFrom": [{"secretRef": {"name": "upload"}}]}},
         "kmip": {"enabled": True, "serviceType": "LoadBalancer", "names": ["kmip.example.com"]},
+        "http": {"enabled": True, "serviceType": "LoadBalancer", "names": ["keys.example.com"]},
         "members": {
             "antiAffinity": "preferred", "listenAddress": "[::]", "env": [{"name": "A", "value": "b"}],
             "volumes": [{"name": "hsm", "emptyDir": {}}], "volumeMounts": [{"name": "hsm", "mountPath": "/hsm"}],
@@ -75,7 +76,7 @@ def test_api_server_accepts_the_optional_values(release):
     text = run("helm", "template", "a" * 37, CHART, "--set-file=recoveryKey=recovery/recovery.pem", "--values=-",
                stdin=json.dumps(values))
     created = run("kubectl", "create", "--dry-run=server", "--warnings-as-errors", "--filename=-", stdin=text)
-    assert len(created.splitlines()) == 8
+    assert len(created.splitlines()) == 9
 
 
 def test_each_upgrade_applies_the_state_and_a_faulty_one_fails(release):
@@ -105,13 +106,14 @@ def test_upgrade_cannot_change_the_recovery_key_or_the_label(release):
 def test_rolling_upgrade_changes_variables_without_a_failed_call(release):
     pods, members = release.uids(), release.members()
     with release.load():
-        run(*UPGRADE, "--set=members.logFormat=json,kmip.enabled=true")
+        run(*UPGRADE, "--set=members.logFormat=json,kmip.enabled=true,http.enabled=true")
         assert not release.uids() & pods
         release.expect_group(3)
     assert release.members() == members
     assert [release.nodes.pods[uid].exit_codes for uid in pods] == [{"keyraft": 0}] * 3
     for pod in map(release.pod, members):
         socket.create_connection((pod.address, 5696)).close()
+        socket.create_connection((pod.address, 8200)).close()
         assert [json.loads(line) for line in pod.log("keyraft").splitlines() if "KR1702" in line]
 
 

@@ -315,14 +315,14 @@ events! {
     CertificateRenewed = "2102";
     /// A certificate or the CA could not be replaced.
     RenewalFailed = "2103";
-    /// The files of the KMIP port have PEM blocks that it does not use.
-    KmipBlocksUnused = "2104";
-    /// The KMIP port has a new certificate.
-    KmipCertificateReplaced = "2105";
-    /// The KMIP port cannot replace its certificate.
-    KmipCertificateKept = "2106";
-    /// A TLS handshake failed at the KMIP port.
-    KmipHandshakeFailed = "2107";
+    /// The files of the KMIP or HTTP port have PEM blocks that it does not use.
+    PortBlocksUnused = "2104";
+    /// The KMIP or HTTP port has a new certificate.
+    PortCertificateReplaced = "2105";
+    /// The KMIP or HTTP port cannot replace its certificate.
+    PortCertificateKept = "2106";
+    /// A TLS handshake failed at the KMIP or HTTP port.
+    PortHandshakeFailed = "2107";
     /// The loss of a member would leave members without a common cloning domain.
     DomainsDoNotOverlap = "2110";
     /// A cloning domain was added to this member, or removed from it.

@@ -95,6 +95,7 @@ impl Connection {
         let fields = if verb.has_body() { Fields::of_body(&body)? } else { std::mem::take(&mut query) };
         let mut request = Request { verb, path, namespace, headers, fields };
         let reply = match (mount, &session) {
+            ("auth", _) => crate::auth::answer(&*self.member, &self.sessions, &mut request).boxed().await,
             ("sys", None) => sys::answer_anybody(&*self.member, &mut request),
             ("sys", Some(_)) => sys::answer(&request),
             ("secret", Some(session)) => crate::kv::answer(session, &mut request).await,

@@ -23,6 +23,7 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
+mod auth; // logins, and the tokens that they give
 mod connection; // the way of a request
 mod failure; // errors with their status codes (pure)
 mod fields; // the loosely typed fields of a request (pure)
@@ -34,5 +35,5 @@ mod session; // what is kept of a client between its requests
 mod sys; // what clients ask before they work
 
 pub use connection::{BODY_MAX_BYTES, Connection};
-pub use member::{Client, Health, Jwks, Member, Sender};
+pub use member::{Client, Health, Jwks, Login, Member, Proof, Sender};
 pub use session::Sessions;

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use keyraft_client::objects::SendRequest;
-use keyraft_core::domain::{ApplicationName, Name};
+use keyraft_core::domain::{AccessToken, ApplicationName, Name, TokenText};
 use keyraft_protocol::{Answer, ApiResult, ClientRequest};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,19 @@ pub trait Member: Send + Sync {
     /// # Errors
     /// `Forbidden` if that proves no client.
     fn authenticate<'a>(&'a self, token: Option<&'a str>) -> BoxFuture<'a, ApiResult<Client>>;
+
+    /// A new token. `Forbidden` if the proof is refused.
+    fn log_in<'a>(&'a self, proof: Proof<'a>) -> BoxFuture<'a, ApiResult<(TokenText, Login)>>;
+
+    /// What the group knows about a valid token.
+    fn look_up<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<Login>>;
+
+    /// Lets a token last for this long from now, or by default for its lifetime.
+    fn renew<'a>(&'a self, token: &'a str, increment_seconds: Option<u64>)
+    -> BoxFuture<'a, ApiResult<Login>>;
+
+    /// Ends a token at all members.
+    fn revoke<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<()>>;
 
     /// A number that changes whenever this member applies a change of keys, rings, clients, grants or partitions. It
     /// should not change with values or logins. None if such a change may have been answered that the member has not
@@ -32,6 +45,23 @@ pub trait Member: Send + Sync {
 pub struct Client {
     pub name: ApplicationName,
     pub sender: Sender,
+}
+
+/// What a caller logs in with.
+#[derive(Clone, Copy)]
+pub enum Proof<'a> {
+    Jwt {
+        role: &'a str,
+        jwt: &'a str,
+    },
+    /// The client certificate of its connection.
+    Certificate,
+}
+
+/// A token that is valid now.
+pub struct Login {
+    pub token: AccessToken,
+    pub seconds_left: u64,
 }
 
 /// What anybody may know about a member.

@@ -16,7 +16,7 @@ use crate::context::internal;
 use crate::telemetry::LogThrottle;
 use crate::timer::next_tick;
 use crate::transport::pki::{self, CertSubject};
-use crate::transport::{KmipCertificate, random_bytes};
+use crate::transport::{PortCertificate, random_bytes};
 
 // Rotates the CA with each SMK generation, and renews certificates. Every member can decrypt the CA's key, so a
 // renewal needs neither a primary nor a quorum.
@@ -203,8 +203,8 @@ impl Access {
             .map(drop)
     }
 
-    /// Keeps the certificate of this member's KMIP port up to date.
-    pub async fn kmip_certificate_loop(self: Arc<Self>, port: Arc<KmipCertificate>) {
+    /// Keeps the certificate of this member's KMIP or HTTP port up to date.
+    pub async fn port_certificate_loop(self: Arc<Self>, port: Arc<PortCertificate>) {
         if let Some(files) = &port.config().certificate {
             return port.reload_loop(files).await;
         }

@@ -39,7 +39,7 @@ use crate::reconciler::{ObjectIndex, Progress};
 use crate::scrub::Scrubber;
 use crate::serving::Serving;
 use crate::telemetry::{Rate, Ring};
-use crate::transport::KmipCertificate;
+use crate::transport::PortCertificate;
 use operation_log::OperationLog;
 
 /// The last known state of a member in the member list.
@@ -89,8 +89,8 @@ pub(crate) struct Diagnostics {
     socket_users: Vec<u32>,
     /// The member's socket, if other users may use it.
     shared_socket: Option<PathBuf>,
-    /// What its KMIP port presents, if it has one.
-    kmip_port: Option<Arc<KmipCertificate>>,
+    /// What its KMIP and HTTP ports present.
+    ports: Vec<Arc<PortCertificate>>,
     /// Where a private recovery key would be on this machine.
     key_file: Option<PathBuf>,
     deployment: Option<Deployment>,

@@ -446,6 +446,14 @@ fn dependence(caller: &Caller, request: &Request) -> Option<Dependence> {
 }
 
 impl OperationLog {
+    pub fn record_http(&self, connection: ConnectionId) {
+        self.connections
+            .lock()
+            .open
+            .entry(connection)
+            .and_modify(|(_, why)| *why = Some(Dependence::OneHttpPort));
+    }
+
     pub fn record_dependence(&self, connection: ConnectionId, caller: &Caller, request: &Request) {
         if let Some(why) = dependence(caller, request) {
             self.connections.lock().open.entry(connection).and_modify(|(_, known)| *known = Some(why));
@@ -485,11 +493,11 @@ impl OperationLog {
     }
 
     /// A member that does not answer is left out: `status` shows it by its health report.
-    pub async fn dependents_of_all_members(&self) -> Answer {
+    pub async fn dependents_of_all_members(&self) -> Vec<DependentApplication> {
         let answers = self.cx.ask_all(calls::dependents, || self.dependents()).await;
         let mut all: Vec<_> = answers.into_iter().filter_map(|(_, rows)| rows).flatten().collect();
         all.sort();
-        Answer::DependentApplications(all)
+        all
     }
 
     pub fn record_connection(&self, connection: ConnectionId, caller: &Caller, is_command: bool) {

@@ -34,7 +34,7 @@ use crate::rotation::Rotation;
 use crate::router::Router;
 use crate::scrub::Scrubber;
 use crate::serving::Serving;
-use crate::transport::KmipCertificate;
+use crate::transport::PortCertificate;
 use keyraft_client::tls::OwnCertificate;
 use keyraft_state::State;
 use keyraft_token::Token;
@@ -54,7 +54,7 @@ pub(super) struct Parts {
     pub discovery: Arc<Discovery>,
     pub domains: DomainStore,
     pub certificate: Arc<OwnCertificate>,
-    pub kmip_port: Option<Arc<KmipCertificate>>,
+    pub ports: Vec<Arc<PortCertificate>>,
     pub state_at_start: State,
     pub key_file: Option<std::path::PathBuf>,
     pub responder: Option<crate::formation::Responder>,
@@ -153,7 +153,7 @@ pub(super) fn assemble(
         scrubber,
         config.socket_users,
         shared_socket,
-        parts.kmip_port,
+        parts.ports,
         parts.key_file,
         deployment
     );
@@ -216,8 +216,8 @@ pub(super) fn assemble(
     );
     tasks.spawn_at_once(processes.clone().update_peer_rosters());
     tasks.spawn(access.clone().certificate_loop());
-    if let Some(port) = parts.kmip_port {
-        tasks.spawn(access.clone().kmip_certificate_loop(port));
+    for port in parts.ports {
+        tasks.spawn(access.clone().port_certificate_loop(port));
     }
     tasks.spawn(logins.clone().reencrypt_pins_loop());
     tasks.spawn(logins.clone().expire_old_pins_loop());

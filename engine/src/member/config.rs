@@ -7,8 +7,9 @@
 use crate::access_tokens::KeyFetcher;
 use crate::addresses::AddressHost;
 use crate::raft::{Timings, TimingsError, check_timings};
+use crate::requests::HttpServer;
 use crate::transport::pki::kmip::{host_names, is_host_name};
-use crate::transport::{KmipConfig, check_socket_path};
+use crate::transport::{PortConfig, PortKind, check_socket_path};
 use keyraft_core::domain::HostPort;
 use keyraft_custody::admission::Domain;
 use keyraft_protocol::Deployment;
@@ -31,8 +32,10 @@ pub struct MemberConfig<D = Domain> {
     pub socket: PathBuf,
     /// User ids that may use the socket, besides root and the member's own user.
     pub socket_users: Vec<u32>,
-    /// Its KMIP port, if it has one.
-    pub kmip: Option<KmipConfig>,
+    /// Its KMIP port and its HTTP port, if it has them.
+    pub ports: Vec<PortConfig>,
+    /// Speaks the protocol of the HTTP port.
+    pub http_server: Option<Arc<dyn HttpServer>>,
     pub token: TokenConfig,
     /// The cloning domain with which it joins, and recovers from the loss of its token.
     pub domain: D,
@@ -54,8 +57,8 @@ pub enum InvalidSetting {
     Advertise,
     /// The socket's path is longer than the kernel allows.
     Socket(std::io::Error),
-    /// This name of the KMIP port is neither a host name nor an IP address.
-    KmipName(String),
+    /// This name of a port is neither a host name nor an IP address.
+    PortName(PortKind, String),
     /// The name of one of the token's settings, and its valid values.
     Token(&'static str, String),
     Timings(TimingsError),
@@ -72,7 +75,8 @@ impl MemberConfig<()> {
             advertise,
             socket: dir.join("keyraft.sock"),
             socket_users: Vec::new(),
-            kmip: None,
+            ports: Vec::new(),
+            http_server: None,
             token: TokenConfig {
                 source: ModuleSource::Embedded { dir: dir.join("token") },
                 slot: SlotChoice::Only,
@@ -94,8 +98,10 @@ impl MemberConfig<()> {
     pub fn check(&self) -> Result<(), InvalidSetting> {
         HostPort::parse(&self.advertise).ok_or(InvalidSetting::Advertise)?;
         check_socket_path(&self.socket).map_err(InvalidSetting::Socket)?;
-        if let Some(name) = self.kmip.iter().flat_map(|kmip| &kmip.names).find(|name| !is_host_name(name)) {
-            return Err(InvalidSetting::KmipName(name.clone()));
+        for port in &self.ports {
+            if let Some(name) = port.names.iter().find(|name| !is_host_name(name)) {
+                return Err(InvalidSetting::PortName(port.kind, name.clone()));
+            }
         }
         self.token.settings.check().map_err(|(name, valid)| InvalidSetting::Token(name, valid))?;
         check_timings(self.timings).map_err(InvalidSetting::Timings)
@@ -106,12 +112,12 @@ impl MemberConfig<()> {
         if let ModuleSource::Library { path } = &self.token.source { Some(path) } else { None }
     }
 
-    /// Adds the secrets, and gives the KMIP port the names of this machine. A token without a PIN asks for it itself.
+    /// Adds the secrets, and gives the ports the names of this machine. A token without a PIN asks for it itself.
     pub fn complete(self, pin: Option<Pin>, domain: Domain) -> MemberConfig {
         let own = [&self.advertise, &self.listen.to_string()];
-        let kmip = self
-            .kmip
-            .map(|kmip| KmipConfig { names: host_names(&kmip.names, kmip.listen.ip(), own), ..kmip });
+        let named =
+            |port: PortConfig| PortConfig { names: host_names(&port.names, port.listen.ip(), own), ..port };
+        let ports = self.ports.into_iter().map(named).collect();
         MemberConfig {
             dir: self.dir,
             name: self.name,
@@ -119,7 +125,8 @@ impl MemberConfig<()> {
             advertise: self.advertise,
             socket: self.socket,
             socket_users: self.socket_users,
-            kmip,
+            ports,
+            http_server: self.http_server,
             token: TokenConfig { pin, ..self.token },
             domain,
             timings: self.timings,

@@ -18,10 +18,10 @@ use crate::formation::{Formation, Responder};
 use crate::local_changes::LocalChanges;
 use crate::raft::{Consensus, LinkFailure, RaftTransport};
 use crate::reconciler::Progress;
-use crate::requests::Service;
+use crate::requests::{HttpServer, Service};
 use crate::transport;
 use crate::transport::{
-    Directory, Handler, KmipListener, LinkError, Links, Peers, TcpListeners, VirtualListeners, pki,
+    Directory, Handler, LinkError, Links, Peers, PortListener, TcpListeners, VirtualListeners, pki,
 };
 use futures::future::BoxFuture;
 use keyraft_client::objects::SendRequest;
@@ -71,6 +71,7 @@ struct Listeners {
     virtual_listeners: VirtualListeners,
     socket: UnixListener,
     users: Vec<u32>,
+    http_server: Option<Arc<dyn HttpServer>>,
 }
 
 impl Listeners {
@@ -78,9 +79,9 @@ impl Listeners {
         let failed = |source| StartError::Listen { address: config.listen.to_string(), source };
         transport::check_open_files().map_err(failed)?;
         let mut listener = TcpListeners::from(transport::bind_tcp(config.listen).await.map_err(failed)?);
-        if let Some(kmip) = &config.kmip {
-            let failed = |source| StartError::Listen { address: kmip.listen.to_string(), source };
-            listener.kmip = Some(KmipListener::open(kmip).await.map_err(failed)?);
+        for port in &config.ports {
+            let failed = |source| StartError::Listen { address: port.listen.to_string(), source };
+            listener.ports.push(PortListener::open(port).await.map_err(failed)?);
         }
         let virtual_listeners = listener.virtual_listeners().map_err(failed)?;
         let shared = !config.socket_users.is_empty();
@@ -89,16 +90,24 @@ impl Listeners {
         }
         let socket = transport::bind_unix(&config.socket, shared)
             .map_err(|source| StartError::Listen { address: config.socket.display().to_string(), source })?;
-        Ok(Self { listener, virtual_listeners, socket, users: config.socket_users.clone() })
+        Ok(Self {
+            listener,
+            virtual_listeners,
+            socket,
+            users: config.socket_users.clone(),
+            http_server: config.http_server.clone(),
+        })
     }
 
     fn serve(
-        self,
+        mut self,
         tasks: &mut Tasks,
         identity: &Identity,
         tls: transport::Identity,
-        handler: Arc<dyn Handler>,
+        service: Service,
     ) -> VirtualListeners {
+        self.listener.http = self.http_server.map(|server| service.serve_http_with(server));
+        let handler: Arc<dyn Handler> = Arc::new(service);
         let hello = transport_hello(identity);
         tasks.spawn_graceful_at_once(|stop| {
             transport::serve_tcp(self.listener, tls, hello, handler.clone(), stop)
@@ -264,10 +273,11 @@ impl Engine {
             discovery,
             domains,
             certificate,
-            kmip_port: listeners
-                .as_ref()
-                .and_then(|all| all.listener.kmip.as_ref())
-                .map(KmipListener::certificate),
+            ports: listeners
+                .iter()
+                .flat_map(|all| &all.listener.ports)
+                .map(PortListener::certificate)
+                .collect(),
             state_at_start,
             key_file: files.as_ref().map(|files| files.recovery_key.clone()),
         };
@@ -283,7 +293,7 @@ impl Engine {
             );
         }
         let listeners =
-            listeners.map(|listeners| listeners.serve(&mut tasks, &identity, tls, Arc::new(service.clone())));
+            listeners.map(|listeners| listeners.serve(&mut tasks, &identity, tls, service.clone()));
         let host = config.address_host.clone().unwrap_or_else(|| Arc::new(NoAddressHost));
         tasks.spawn_graceful(|stop| service.0.addresses.clone().hold_addresses(host, listeners, stop));
         tasks.spawn_at_once(records::record_conflicts(service.0.cx.clone(), config.dir.clone(), conflict));

@@ -57,7 +57,7 @@ use std::path::PathBuf;
 use token_login::open_token;
 pub use token_login::{PinAttempt, REFUSED_PINS_FILE, log_in_to_device, try_token, unlock_token};
 
-pub use crate::requests::Service;
+pub use crate::requests::{HttpServer, Service};
 
 /// Why a member cannot be created or started.
 #[derive(Debug, thiserror::Error)]
@@ -302,7 +302,7 @@ impl StartError {
 
 fn listen_advice(error: &std::io::Error) -> &'static str {
     if crate::transport::is_address_missing(error) {
-        return "This machine does not have the address: bring its interface up, or correct member.listen or member.kmip";
+        return "This machine does not have the address: bring its interface up, or correct member.listen, member.kmip or member.http";
     }
     "Stop the process that uses the address, or change member.listen and member.advertise"
 }

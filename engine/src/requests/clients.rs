@@ -252,7 +252,9 @@ impl Dispatcher {
             ClientRequest::AuditHeads(member) => Ok(Answer::AuditHeads(self.audit.audit_heads(member).await)),
             // It was recorded when it arrived.
             ClientRequest::FixedMember => Ok(Answer::Done),
-            ClientRequest::DependentApplications => Ok(self.operation_log.dependents_of_all_members().await),
+            ClientRequest::DependentApplications => {
+                Ok(Answer::DependentApplications(Box::pin(self.diagnostics.dependent_applications()).await))
+            }
             ClientRequest::Callers => Ok(self.operation_log.callers().await),
             ClientRequest::Activity => Ok(self.diagnostics.activity().await),
             ClientRequest::FindObjects(query) => {
@@ -269,7 +271,9 @@ impl Dispatcher {
             ClientRequest::OwnList(request) => Box::pin(self.own_list(request)).await,
             ClientRequest::FailedLookups => Ok(Box::pin(self.processes.failed_lookups_of_all()).await),
             ClientRequest::Copies => Ok(self.processes.copies().await),
-            ClientRequest::Certificates => Ok(Box::pin(self.diagnostics.certificates()).await),
+            ClientRequest::Certificates => {
+                Ok(Answer::Certificates(Box::pin(self.diagnostics.certificates()).await))
+            }
             ClientRequest::KmipAuthority(request) => {
                 Box::pin(self.access.execute_kmip_authority(request, id)).await
             }

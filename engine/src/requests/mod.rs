@@ -15,8 +15,11 @@
 //! The [`Dispatcher`] knows all features, has no state of its own, and no feature knows it.
 
 mod clients; // requests of applications and operators
+mod http; // requests at the HTTP port
 mod members; // requests of other members
 mod peers; // requests of the holders of the join secret
+
+pub use http::HttpServer;
 
 use std::sync::Arc;
 
@@ -230,6 +233,10 @@ impl Handler for Service {
 
     fn opened(&self, connection: ConnectionId, caller: &Caller, is_command: bool) {
         self.0.operation_log.record_connection(connection, caller, is_command);
+    }
+
+    fn uses_http(&self, connection: ConnectionId) {
+        self.0.operation_log.record_http(connection);
     }
 
     fn closed(&self, connection: ConnectionId) {

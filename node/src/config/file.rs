@@ -86,6 +86,25 @@ pub(super) struct MemberFile {
     /// PEM file with the private key of kmip_certificate.
     #[schemars(example = &"kmip-key.pem")]
     pub kmip_key: Option<Text>,
+    /// IP address and port for clients of OpenBao's API, always with TLS. Disabled by default.
+    #[schemars(example = &"0.0.0.0:8200", title = "an IP address with a port")]
+    pub http: Option<SocketAddr>,
+    /// Further host names and IP addresses under which clients reach the HTTP port. They are added to the port's
+    /// certificate.
+    #[serde(default)]
+    #[schemars(example = ["keys.example.com"])]
+    pub http_names: HostNames,
+    /// Whether the HTTP port also accepts TLS 1.2, with ECDHE and AEAD ciphers only. Off by default.
+    #[serde(default)]
+    #[schemars(example = true)]
+    pub http_tls12: bool,
+    /// PEM file with the certificate chain of the HTTP port, reloaded when it changes. By default the KMIP CA issues
+    /// one.
+    #[schemars(example = &"http.pem")]
+    pub http_certificate: Option<Text>,
+    /// PEM file with the private key of http_certificate.
+    #[schemars(example = &"http-key.pem")]
+    pub http_key: Option<Text>,
 }
 
 #[derive(Deserialize, JsonSchema)]

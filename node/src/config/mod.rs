@@ -34,7 +34,7 @@ use keyraft_core::limits;
 use keyraft_engine::formation::{Formation, check_peers};
 use keyraft_engine::member::{InvalidSetting, MemberConfig};
 use keyraft_engine::raft::TimingsError;
-use keyraft_engine::transport::{KmipConfig, SOCKET_PATH_MAX_BYTES};
+use keyraft_engine::transport::{PortConfig, PortKind, SOCKET_PATH_MAX_BYTES};
 use keyraft_token::{KeyUri, ModuleSource, OaepHash, SlotChoice, TokenConfig};
 use serde_path_to_error::Segment;
 use std::collections::BTreeMap;
@@ -181,7 +181,7 @@ const TOKEN_LABEL_MAX_BYTES: usize = 32;
 const EMBEDDED: &str = "embedded";
 
 fn member_section(dir: &Path, file: MemberFile) -> Checked<MemberConfig<()>> {
-    let kmip = kmip_port(dir, &file)?;
+    let ports = ports(dir, &file)?;
     let advertise = advertise_address(file.advertise.map(String::from), file.listen)?;
     let defaults = MemberConfig::new(dir.join(file.data.0), advertise);
     Ok(MemberConfig {
@@ -189,25 +189,28 @@ fn member_section(dir: &Path, file: MemberFile) -> Checked<MemberConfig<()>> {
         listen: file.listen,
         socket: file.socket.map_or(defaults.socket, |socket| dir.join(socket.0)),
         socket_users: file.socket_users,
-        kmip,
+        ports,
         monitored_interfaces: file.monitored_interfaces.0,
         ..defaults
     })
 }
 
-fn kmip_port(dir: &Path, member: &MemberFile) -> Checked<Option<KmipConfig>> {
-    let Some(listen) = member.kmip else { return Ok(None) };
-    if member.kmip_certificate.is_some() != member.kmip_key.is_some() {
-        let why = "and member.kmip_certificate belong together";
-        return Err(config_error("member.kmip_key", why, "set both or none"));
+fn ports(dir: &Path, it: &MemberFile) -> Checked<Vec<PortConfig>> {
+    let mut ports = Vec::new();
+    for (kind, listen, names, tls12, chain, key) in [
+        (PortKind::Kmip, it.kmip, &it.kmip_names, it.kmip_tls12, &it.kmip_certificate, &it.kmip_key),
+        (PortKind::Http, it.http, &it.http_names, it.http_tls12, &it.http_certificate, &it.http_key),
+    ] {
+        let Some(listen) = listen else { continue };
+        if chain.is_some() != key.is_some() {
+            let why = format!("and {}_certificate belong together", kind.setting());
+            return Err(config_error(&format!("{}_key", kind.setting()), why, "set both or none"));
+        }
+        let files = chain.as_ref().zip(key.as_ref());
+        let certificate = files.map(|(chain, key)| (dir.join(&chain.0), dir.join(&key.0)));
+        ports.push(PortConfig { kind, listen, certificate, names: names.0.clone(), tls12 });
     }
-    let files = member.kmip_certificate.as_ref().zip(member.kmip_key.as_ref());
-    Ok(Some(KmipConfig {
-        listen,
-        certificate: files.map(|(chain, key)| (dir.join(&chain.0), dir.join(&key.0))),
-        names: member.kmip_names.0.clone(),
-        tls12: member.kmip_tls12,
-    }))
+    Ok(ports)
 }
 
 fn check_token(token: &TokenFile) -> Checked<()> {
@@ -282,9 +285,11 @@ fn explain_setting(invalid: InvalidSetting, member: &MemberConfig<()>) -> KeyErr
             );
             config_error("member.socket", why, "choose a shorter path, for example below /run")
         }
-        InvalidSetting::KmipName(_) => {
-            config_error("member.kmip_names", "is not valid", "use host names or IP addresses, without ports")
-        }
+        InvalidSetting::PortName(kind, _) => config_error(
+            &format!("{}_names", kind.setting()),
+            "is not valid",
+            "use host names or IP addresses, without ports",
+        ),
         InvalidSetting::Token(name, valid) => {
             config_error(&format!("token.{name}"), "is not valid", format!("use {valid}"))
         }

@@ -175,6 +175,8 @@ fn invalid_values_are_reported_with_their_key() {
         ("member", "listen", "\"0.0.0.0:7400\"", "member.advertise", "host:port"),
         ("member", "kmip", "\"5696\"", "member.kmip", "0.0.0.0:5696"),
         ("member", "kmip_names", "['kms:5696']", "member.kmip_names", "without ports"),
+        ("member", "http", "\"8200\"", "member.http", "0.0.0.0:8200"),
+        ("member", "http_names", "['keys:8200']", "member.http_names", "without ports"),
         ("member", "metrics", "\"9464\"", "member.metrics", "127.0.0.1:9464"),
         ("member", "advertise", "\"a\"", "member.advertise", "192.0.2.7:7400"),
         ("member", "advertise", "\"a:0\"", "member.advertise", "192.0.2.7:7400"),

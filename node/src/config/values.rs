@@ -14,8 +14,8 @@ use std::time::Duration;
 const ON_DEMAND_KEYS_MAX: u16 = 10_000;
 /// Network interfaces that a member may monitor.
 const INTERFACES_MAX: usize = 32;
-/// Host names in `kmip_names`.
-const KMIP_NAMES_MAX: usize = 64;
+/// Host names in `kmip_names` or `http_names`.
+const PORT_NAMES_MAX: usize = 64;
 
 /// A text or a path that is not blank.
 #[derive(Clone, Deserialize, JsonSchema, PartialEq)]
@@ -60,7 +60,7 @@ pub(super) fn duration_or<const MIN: u32, const MAX: u32>(
 pub(super) struct Interfaces(#[serde(deserialize_with = "interfaces")] pub Vec<String>);
 
 #[derive(Default, Deserialize, JsonSchema)]
-#[schemars(title = format!("a list of at most {KMIP_NAMES_MAX} host names or IP addresses, without ports"))]
+#[schemars(title = format!("a list of at most {PORT_NAMES_MAX} host names or IP addresses, without ports"))]
 pub(super) struct HostNames(#[serde(deserialize_with = "host_names")] pub Vec<String>);
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -140,7 +140,7 @@ fn interfaces<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Erro
 }
 
 fn host_names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
-    list(from, KMIP_NAMES_MAX, is_host_name)
+    list(from, PORT_NAMES_MAX, is_host_name)
 }
 
 fn list<'de, D: Deserializer<'de>>(

@@ -4,6 +4,7 @@ pub(crate) mod client_folder; // keeps the list of members of this machine's app
 pub(crate) mod deployment; // finds out how a member is run
 pub mod event_recorder; // keeps log events for the dashboard
 pub mod http; // the port for monitoring
+mod http_port; // the port for clients of OpenBao's API
 pub mod supervisor; // restarts a crashed member
 
 use self::http::MonitoringPort;
@@ -16,11 +17,12 @@ use crate::process;
 use keyraft_core::events::Event;
 use keyraft_core::group_size;
 use keyraft_engine::member::{
-    self, Engine, Examination, FatalError, StartError, StoredCertificates, TokenProbe,
+    self, Engine, Examination, FatalError, HttpServer, StartError, StoredCertificates, TokenProbe,
 };
 use keyraft_engine::raft::ConsensusError;
 use keyraft_token::{Token, TokenError};
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
@@ -80,7 +82,8 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
     };
     let start = async {
         let deployment = Some(deployment::of_this_process(config));
-        let member = member::MemberConfig { deployment, ..config.member_config()? };
+        let http_server: Option<Arc<dyn HttpServer>> = Some(Arc::new(http_port::HttpPort::default()));
+        let member = member::MemberConfig { deployment, http_server, ..config.member_config()? };
         let files = Some(secrets::files_beside(&config.path));
         let started =
             Engine::start_after_check(member, formation.clone(), token, files, storage.log, storage.store);

@@ -82,6 +82,12 @@ pub struct Setup {
     /// Let the KMIP port also accept TLS 1.2
     #[arg(long, env = "KEYRAFT_KMIP_TLS12", value_parser = BoolishValueParser::new())]
     pub kmip_tls12: bool,
+    /// Address for clients of OpenBao's API, usually with port 8200. Disabled by default
+    #[arg(long, env = "KEYRAFT_HTTP", value_name = "IP:PORT")]
+    pub http: Option<SocketAddr>,
+    /// A further host name or IP address under which HTTP clients reach this member. Can be repeated
+    #[arg(long, env = "KEYRAFT_HTTP_NAME", value_name = "HOST", value_delimiter = ',', requires = "http")]
+    pub http_name: Vec<String>,
     /// Data directory
     #[arg(long, env = "KEYRAFT_DATA", value_name = "DIR", default_value = DEFAULT_DATA)]
     pub data: PathBuf,

@@ -38,6 +38,8 @@ pub(super) fn given(options: &Setup) -> Result<Settings> {
         ("member.kmip", text(options.kmip)),
         ("member.kmip_names", list(&options.kmip_name)),
         ("member.kmip_tls12", flag(options.kmip_tls12)),
+        ("member.http", text(options.http)),
+        ("member.http_names", list(&options.http_name)),
         ("token.module", text(module.as_deref().map(Path::display))),
         ("token.label", text(options.token_label.as_ref())),
         (

@@ -140,7 +140,7 @@ fn last_scrubs(Facts { members, clock, .. }: &Facts) -> String {
     format!("\nlast scrub: {}", Vec::from_iter(members.iter().map(time)).join(", "))
 }
 
-/// A paragraph. Empty for a group that does not use KMIP.
+/// A paragraph. Empty for a group that uses neither KMIP nor HTTP.
 fn certificate_table(all: &[CertificateFields]) -> String {
     if all.iter().all(|row| row.expiry.kind == ExpiryKind::KmipAuthority) {
         return String::new();

@@ -42,6 +42,11 @@ kmip:
   serviceType: ClusterIP
   names: []
 
+http:
+  enabled: false
+  serviceType: ClusterIP
+  names: []
+
 members:
   antiAffinity: required
   updateStrategy: RollingUpdate

@@ -275,8 +275,16 @@ impl ConnectionSlot {
     }
 
     /// Resolves when this connection has to be closed for another one.
-    pub(super) async fn evicted(&self) {
-        self.usage.evicted.notified().await;
+    pub(super) fn evicted(&self) -> impl Future<Output = ()> + use<> {
+        let usage = self.usage.clone();
+        async move { usage.evicted.notified().await }
+    }
+
+    /// Gives up its place for that of a new slot. Its activity stays, and so do those who wait for its eviction.
+    pub(super) fn move_to(&mut self, mut new: Self) {
+        new.usage = self.usage.clone();
+        new.open.lock().connections.entry(new.number).and_modify(|(_, usage)| *usage = self.usage.clone());
+        *self = new;
     }
 }
 
@@ -324,7 +332,7 @@ pub(super) struct CallerLimits {
 /// Where callers connect.
 #[derive(Clone, Copy)]
 pub(super) enum Ports {
-    /// The member's port and the KMIP port.
+    /// The member's port, the KMIP port and the HTTP port.
     Network,
     /// The Unix socket, to which neither members nor joining members connect.
     Socket,
@@ -342,7 +350,7 @@ impl CallerLimits {
         let operators = shared_limit(limits::CONNECTIONS_OPERATORS_MAX);
         // Each port needs one more, for the connection to which another one gives way.
         let further = match ports {
-            Ports::Network => unauthenticated.total() + members.total() + 2,
+            Ports::Network => unauthenticated.total() + members.total() + 3,
             Ports::Socket => 1,
         };
         let descriptors = unidentified.total() + applications.total() + operators.total() + further;
@@ -458,6 +466,18 @@ mod tests {
         drop(last);
         let _fourth = take();
         assert!(older.has_given_way());
+    }
+
+    #[test]
+    fn moved_connection_counts_only_at_its_new_place() {
+        let [strangers, clients] = [(); 2].map(|()| ConnectionLimits::new(Shares { total: 1, each: 1 }));
+        let mut slot = strangers.take_from_oldest(address("10.0.0.1")).0;
+        let evicted = slot.evicted();
+        slot.move_to(clients.take(Origin::User(33)).expect("is free"));
+        assert_eq!((strangers.count(), clients.count()), (0, 1));
+        slot.set_idle(Duration::ZERO);
+        let _next = clients.take(Origin::User(70)).expect("the idle one gives way");
+        assert!(evicted.now_or_never().is_some());
     }
 
     #[test]

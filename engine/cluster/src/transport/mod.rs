@@ -13,8 +13,8 @@
 //! rustls is memory safe, and has secure defaults. Its provider aws-lc-rs takes longer to build than ring, but is fast,
 //! has a FIPS build, and supports the hybrid key exchange X25519MLKEM768, which every connection prefers. Members send
 //! each other wrapped keys and PINs, and traffic that is recorded today must stay unreadable once quantum computers
-//! exist. The handshake grows by 2.3 KB, which does not matter for connections that last for days. Only the KMIP port can
-//! also accept TLS 1.2.
+//! exist. The handshake grows by 2.3 KB, which does not matter for connections that last for days. Only the KMIP and HTTP ports
+//! can also accept TLS 1.2.
 //!
 //! - A member's certificate contains the group and the member id in a URI. Its key must be listed, so no revocation list
 //!   is needed.
@@ -70,7 +70,8 @@ pub use listener::{Listener, serve_port};
 pub use other_epoch::call_former_member;
 pub use peer_links::Links;
 pub use random::random_bytes;
-pub use server::kmip::{KmipCertificate, KmipConfig, KmipListener};
+pub use server::http::{HttpConnection, ServeHttp};
+pub use server::port::{PortCertificate, PortConfig, PortKind, PortListener, ThisMember};
 pub use server::{serve_tcp, serve_unix};
 pub use tcp_listeners::{TcpListeners, VirtualListeners, bind_tcp, is_address_missing};
 pub use tls::{BackupSigner, own_certificate};
@@ -153,8 +154,11 @@ pub trait Handler: Send + Sync + 'static {
     /// A request was refused without a call of [`Handler::handle`], because its caller may not send it.
     fn record_forbidden(&self, _caller: &Caller, _request: &Request, _failure: &ApiError) {}
 
-    /// A caller was accepted. `is_command` is false for the connections of the module, the library and KMIP.
+    /// A caller was accepted. `is_command` is false for the connections of the module, the library, KMIP and HTTP.
     fn opened(&self, _connection: ConnectionId, _caller: &Caller, _is_command: bool) {}
+
+    /// An accepted caller is at the HTTP port.
+    fn uses_http(&self, _connection: ConnectionId) {}
 
     /// A request has arrived.
     fn observe(&self, _connection: ConnectionId, _caller: &Caller, _request: &Request) {}

@@ -25,6 +25,8 @@ enum LogSubject {
     Refusal(Event, Option<MemberId>),
     /// A connection that was closed without an answer.
     Closed(Event),
+    /// An access token that is not valid.
+    Token,
 }
 
 /// The event for a refusal.
@@ -71,6 +73,13 @@ impl Refusals {
     pub(super) fn log_closed(&self, event: Event, why: &dyn Display, origin: &Origin) {
         if self.0.should_log(LogSubject::Closed(event), Clock.now()) {
             info!(code = event.code(), from = %origin, %why, "a connection was closed");
+        }
+    }
+
+    /// Logs a request at the HTTP port whose token is refused. The failure does not contain it.
+    pub(super) fn log_refused_token(&self, failure: &ApiError, origin: &Origin) {
+        if failure.kind == FailureKind::Forbidden && self.0.should_log(LogSubject::Token, Clock.now()) {
+            info!(code = Event::RequestRefused.code(), from = %origin, why = %failure, "a request was refused");
         }
     }
 

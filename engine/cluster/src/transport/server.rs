@@ -6,7 +6,9 @@
 //! is looked up in the lists again while it is connected, so that a removal ends its connections.
 
 mod capacity; // accepts and counts connections, and closes stale ones
-pub(super) mod kmip; // the KMIP port
+pub(super) mod http; // the HTTP port
+mod kmip; // the KMIP port
+pub(super) mod port; // what those two share
 mod slot_server; // serves applications on separate threads
 
 use std::io;
@@ -74,12 +76,14 @@ pub async fn serve_tcp(
         }
     };
     let caller_limits = CallerLimits::new(Ports::Network, open_files_limit());
-    let server = Arc::new(Server::new(handler, hello, identity.envelope_keys, shutdown, caller_limits));
-    let kmip_port = kmip::serve(server.clone(), listener.kmip.take());
+    let server = Server::new(handler, hello, identity.envelope_keys, shutdown, caller_limits);
+    let server = Arc::new(Server { http: listener.http.take(), ..server });
+    let other_ports = std::mem::take(&mut listener.ports).into_iter().map(|port| port.serve(server.clone()));
+    let other_ports = futures::future::join_all(other_ports);
     let own_port = accept_all(server.clone(), listener, move |server, stream, origin, slot| {
         server.serve_stream(config.clone(), stream, origin, slot).boxed()
     });
-    tokio::join!(server.with_keepalives(own_port), kmip_port);
+    tokio::join!(server.with_keepalives(own_port), other_ports);
 }
 
 /// Serves local clients of this process's user, root and the `allowed` users until `shutdown` is cancelled. Then closes all connections and waits for their tasks. Clients are identified by
@@ -106,6 +110,8 @@ struct Server {
     envelope_keys: Option<Arc<EnvelopeKeys>>,
     shutdown: CancellationToken,
     caller_limits: CallerLimits,
+    #[new(default)]
+    http: Option<http::ServeHttp>,
     #[new(default)]
     refusals: Refusals,
     /// The connections of the applications that have a thread.

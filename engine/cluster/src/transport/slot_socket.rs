@@ -2,6 +2,7 @@
 //! and close it.
 
 use keyraft_client::tls_pipe::TlsSession;
+use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use keyraft_protocol::frames::blocking::Pipe;
 use rustix::io::{Errno, ioctl_fionbio, retry_on_intr};
@@ -44,6 +45,16 @@ impl SlotSocket {
         };
         if !is_intact {
             self.shut_down(Shutdown::Both);
+        }
+    }
+
+    /// Ends the writing, and briefly discards what still arrives. Unread data would reset the connection, and the client
+    /// would lose the last answer.
+    pub fn linger(&self) {
+        self.shut_down(Shutdown::Write);
+        let (until, mut raw) = (Clock.now() + limits::CLOSE_GRACE, self.raw.clone());
+        if set_socket_timeout(&raw, Timeout::Recv, Some(limits::CLOSE_GRACE)).is_ok() {
+            while Clock.now() < until && matches!(raw.receive(&mut [0; 16 * 1024]), Ok(1..)) {}
         }
     }
 

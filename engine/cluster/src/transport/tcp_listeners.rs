@@ -1,8 +1,8 @@
 //! Listens at a member's own address and at its virtual addresses, with one port and common limits of connections.
 
-use super::KmipListener;
 use super::connection_limits::Origin;
 use super::listener::Listener;
+use super::{PortListener, ServeHttp};
 use futures::FutureExt;
 use futures::future::{BoxFuture, select_all};
 use rustix::net::sockopt;
@@ -22,8 +22,10 @@ type ByAddress = BTreeMap<IpAddr, Arc<TcpListener>>;
 pub struct TcpListeners {
     own: TcpListener,
     others: watch::Sender<ByAddress>,
-    /// The KMIP port, which shares the limits of connections.
-    pub kmip: Option<KmipListener>,
+    /// The KMIP port and the HTTP port, which share the limits of connections.
+    pub ports: Vec<PortListener>,
+    /// The protocol of the HTTP port.
+    pub http: Option<ServeHttp>,
 }
 
 /// Opens and closes the listeners at virtual addresses.
@@ -36,7 +38,7 @@ pub struct VirtualListeners {
 
 impl From<TcpListener> for TcpListeners {
     fn from(own: TcpListener) -> Self {
-        Self { own, others: watch::Sender::default(), kmip: None }
+        Self { own, others: watch::Sender::default(), ports: Vec::new(), http: None }
     }
 }
 

@@ -52,6 +52,8 @@ pub enum Feature {
     Scopes,
     /// Clients log in with access tokens and JWTs, and need no TLS key.
     AccessTokens,
+    /// Members report the certificates and the clients of their HTTP ports.
+    HttpPorts,
 }
 
 impl Feature {
@@ -68,6 +70,7 @@ impl Feature {
             Self::AccessTokens => 9,
             Self::ClientOrigins => 9,
             Self::ObjectSearches | Self::Scopes => 9,
+            Self::HttpPorts => 9,
             Self::OpenItems | Self::Transactions => 9,
         })
     }

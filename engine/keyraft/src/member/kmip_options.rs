@@ -1,6 +1,6 @@
 //! The KMIP port of a member in this process.
 
-use keyraft_engine::transport::KmipConfig;
+use keyraft_engine::transport::{PortConfig, PortKind};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -27,12 +27,12 @@ use std::path::PathBuf;
 /// # Ok(()) });
 /// ```
 #[derive(Clone, Debug)]
-pub struct KmipOptions(pub(crate) KmipConfig);
+pub struct KmipOptions(pub(crate) PortConfig);
 
 impl KmipOptions {
     /// A port at this address. The usual port number is 5696.
     pub fn new(listen: SocketAddr) -> Self {
-        Self(KmipConfig { listen, certificate: None, names: Vec::new(), tls12: false })
+        Self(PortConfig { kind: PortKind::Kmip, listen, certificate: None, names: Vec::new(), tls12: false })
     }
 
     /// Adds a host name or an IP address to the certificate. The machine's name and the member's addresses are always in
@@ -46,12 +46,12 @@ impl KmipOptions {
     /// Presents the certificate chain and the key in these PEM files instead.
     #[must_use]
     pub fn certificate(self, chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
-        Self(KmipConfig { certificate: Some((chain.into(), key.into())), ..self.0 })
+        Self(PortConfig { certificate: Some((chain.into(), key.into())), ..self.0 })
     }
 
     /// Also accepts TLS 1.2, for older clients.
     #[must_use]
     pub fn allow_tls12(self) -> Self {
-        Self(KmipConfig { tls12: true, ..self.0 })
+        Self(PortConfig { tls12: true, ..self.0 })
     }
 }

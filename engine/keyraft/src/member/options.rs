@@ -232,7 +232,7 @@ impl MemberOptions {
     /// Opens a KMIP port.
     #[must_use]
     pub fn kmip(mut self, kmip: KmipOptions) -> Self {
-        self.member.kmip = Some(kmip.0);
+        self.member.ports = vec![kmip.0];
         self
     }
 
@@ -468,7 +468,7 @@ impl MemberOptions {
             Err(InvalidSetting::Advertise) => {
                 return Some(format!("'{}' is not host:port", self.member.advertise));
             }
-            Err(InvalidSetting::KmipName(name)) => {
+            Err(InvalidSetting::PortName(_, name)) => {
                 return Some(format!(
                     "KmipOptions::host_name: '{name}' is neither a host name nor an IP address"
                 ));

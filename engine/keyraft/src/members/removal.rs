@@ -52,7 +52,7 @@ impl Requests<'_> {
         let name = group.members.iter().find(|row| row.member == member).map(|row| row.name.clone());
         // Asked before the removal, because this member may be the removed one.
         let mut places = self.places(&group).await?;
-        let kmip_warning = self.kmip_warning(&group, member).await?;
+        let port_warning = self.port_warning(&group, member).await?;
         let has_locked_smk = self.lock_status(&group).await?.is_some_and(|lock| lock.smk.is_some());
         let reports = self.request(typed::health_reports()).await?;
         let has_join_secret =
@@ -100,7 +100,7 @@ impl Requests<'_> {
                  'keyraft audit export --all', for the option --copy"
             )
         }));
-        warnings.extend(kmip_warning);
+        warnings.extend(port_warning);
         warnings.extend(has_join_secret.then(|| {
             format!("{member} can join again with the join secret. If it may be in the wrong hands, replace that secret")
         }));
@@ -146,19 +146,23 @@ impl Requests<'_> {
         self.hand_over_audit_log(member, HAND_OVER_CONFIRMATION_MAX).await
     }
 
-    /// Says what a removal does not take from a member, if the group serves KMIP.
-    async fn kmip_warning(self, group: &GroupStatus, member: MemberId) -> Result<Option<String>, ApiError> {
+    /// Says what a removal does not take from a member, if the group serves KMIP or HTTP.
+    async fn port_warning(self, group: &GroupStatus, member: MemberId) -> Result<Option<String>, ApiError> {
         let report = self.request_if_allowed(group, typed::certificates()).await?;
         let kinds = || report.iter().flat_map(|report| &report.expiries).map(|row| row.kind);
         // A member that is down reports no port, so those of the others count too.
         let mut remedies = Vec::new();
-        if kinds().any(|kind| matches!(kind, ExpiryKind::KmipPort(_))) {
+        if kinds().any(|kind| matches!(kind, ExpiryKind::KmipPort(_) | ExpiryKind::HttpPort(_))) {
             remedies.push("replace the KMIP CA with 'keyraft kmip-ca create'");
         }
         if kinds().any(|kind| matches!(kind, ExpiryKind::KmipOwn(_))) {
             remedies.push("revoke its kmip_certificate if it has one");
         }
-        let risk = format!("KMIP clients keep working, and would still trust {member}");
+        if kinds().any(|kind| matches!(kind, ExpiryKind::HttpOwn(_))) {
+            remedies.push("revoke its http_certificate if it has one");
+        }
+        let clients = if kinds().any(ExpiryKind::is_http) { "HTTP and KMIP" } else { "KMIP" };
+        let risk = format!("{clients} clients keep working, and would still trust {member}");
         let advice = remedies.join(", and ");
         Ok((!remedies.is_empty()).then(|| format!("{risk}. If it may be in the wrong hands, {advice}")))
     }

@@ -204,6 +204,10 @@ pub enum ExpiryKind {
     Overlap,
     /// The same for a client that has not used its new certificate yet.
     OverlapUnused,
+    /// The certificate that a member has issued for its HTTP port.
+    HttpPort(MemberId),
+    /// A certificate in a member's `http_certificate`.
+    HttpOwn(MemberId),
 }
 
 impl ExpiryKind {
@@ -216,12 +220,25 @@ impl ExpiryKind {
             Self::Client => "client",
             Self::Overlap => "client-replaced",
             Self::OverlapUnused => "client-overlap",
+            Self::HttpPort(_) => "http-port",
+            Self::HttpOwn(_) => "http-own",
         }
     }
 
     /// The member that presents the certificate.
     pub fn member(self) -> Option<MemberId> {
-        if let Self::KmipPort(member) | Self::KmipOwn(member) = self { Some(member) } else { None }
+        match self {
+            Self::KmipPort(member)
+            | Self::KmipOwn(member)
+            | Self::HttpPort(member)
+            | Self::HttpOwn(member) => Some(member),
+            Self::KmipAuthority | Self::Client | Self::Overlap | Self::OverlapUnused => None,
+        }
+    }
+
+    /// True if an HTTP port presents the certificate.
+    pub fn is_http(self) -> bool {
+        matches!(self, Self::HttpPort(_) | Self::HttpOwn(_))
     }
 }
 
@@ -242,7 +259,7 @@ pub struct CertificateReport {
     pub now: UnixMillis,
     /// Their ends.
     pub expiries: Vec<Expiry>,
-    /// The members whose KMIP port cannot replace its certificate, with the reason and what helps.
+    /// The members with a port that cannot replace its certificate, with the reason and what helps.
     pub problems: Vec<(MemberId, String)>,
     /// The KMIP ports of the members that have answered, as `host:port`.
     pub ports: Vec<String>,

@@ -15,7 +15,7 @@ mod tests;
 mod twins; // variants that are sent in two forms
 
 use crate::{
-    Answer, ApiError, ApiResult, ApprovalAnswer, ClientRequest, FailureKind, GroupStatus, Hello,
+    Answer, ApiError, ApiResult, ApprovalAnswer, ClientRequest, Dependence, FailureKind, GroupStatus, Hello,
     MemberAnswer, MemberRequest, ProcessRequest, Request, Response, SlotAnswer,
 };
 use keyraft_core::domain::{Feature, FeatureLevel, MissingFeature, Release};
@@ -88,6 +88,18 @@ impl Codec {
     pub fn write_response(self, mut response: Response) -> Response {
         let answer = match &mut response {
             _ if self.is_current() => return response,
+            Response::Client(Answer::Certificates(report))
+            | Response::Member(MemberAnswer::Certificates(report)) => {
+                report.expiries.retain(|row| self.level.supports(Feature::HttpPorts) || !row.kind.is_http());
+                return response;
+            }
+            Response::Client(Answer::DependentApplications(rows))
+            | Response::Member(MemberAnswer::DependentApplications(rows)) => {
+                rows.retain(|row| {
+                    self.level.supports(Feature::HttpPorts) || row.why != Dependence::OneHttpPort
+                });
+                return response;
+            }
             Response::Client(answer) => answer,
             Response::Member(MemberAnswer::Forwarded(answer)) => &mut **answer,
             _ => return response,

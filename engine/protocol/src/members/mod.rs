@@ -395,6 +395,8 @@ pub enum Dependence {
     /// It knows one address, which may be a load balancer's, and is too old to use the group's list. Only
     /// members of release 0.3.0 serve and report such an application.
     OlderRelease,
+    /// It uses the HTTP port, and no other member that is in sync has one.
+    OneHttpPort,
 }
 
 #[cfg(test)]

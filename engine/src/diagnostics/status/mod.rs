@@ -14,8 +14,8 @@ use keyraft_core::limits;
 use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::compat::SEALED_PIN_MARK;
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, CertificateReport, Expiry, ExpiryKind, FailureKind, GroupStatus,
-    MemberStatus, Standing,
+    Answer, ApiError, ApiResult, CertificateReport, Dependence, DependentApplication, Expiry, ExpiryKind,
+    FailureKind, GroupStatus, MemberStatus, Standing,
 };
 use keyraft_state::{ClientExpiryKind, State, SyncState};
 
@@ -25,7 +25,7 @@ use crate::backup::backup_status;
 use crate::context::calls;
 use crate::keyring::{lock_status, may_pass_by_value, smk_status};
 use crate::telemetry::OwnStatus;
-use crate::transport::pki;
+use crate::transport::{PortKind, pki};
 
 impl Diagnostics {
     pub fn status(&self) -> Answer {
@@ -212,13 +212,13 @@ impl Diagnostics {
 // The ends of the certificates that others check. Those between members and modules end no access, so they are left out.
 
 impl Diagnostics {
-    /// Those of this member's KMIP port.
+    /// Those of this member's KMIP and HTTP ports.
     pub fn port_certificates(&self) -> CertificateReport {
         let me = self.cx.me;
         CertificateReport {
             now: self.cx.clock.unix(),
-            expiries: self.kmip_port.iter().flat_map(|port| port.expiries(me)).collect(),
-            problems: self.kmip_port.iter().filter_map(|port| Some((me, port.problem()?))).collect(),
+            expiries: self.ports.iter().flat_map(|port| port.expiries(me)).collect(),
+            problems: self.ports.iter().filter_map(|port| Some((me, port.problem()?))).collect(),
             ports: self.kmip_address().into_iter().collect(),
             newer_than_backup: Vec::new(),
         }
@@ -226,7 +226,8 @@ impl Diagnostics {
 
     /// A port that listens on all addresses is reached at the member's advertised host.
     fn kmip_address(&self) -> Option<String> {
-        let listen = self.kmip_port.as_ref()?.config().listen;
+        let listen =
+            self.ports.iter().map(|port| port.config()).find(|port| port.kind == PortKind::Kmip)?.listen;
         if !listen.ip().is_unspecified() {
             return Some(listen.to_string());
         }
@@ -257,7 +258,7 @@ impl Diagnostics {
     }
 
     /// Also those of the other members' ports, the earliest first. It does not wait for members that are out of sync.
-    pub async fn certificates(&self) -> Answer {
+    pub async fn certificates(&self) -> CertificateReport {
         let mut others = self.cx.state.read(State::required);
         others.retain(|member| *member != self.cx.me);
         let ask = |member| self.cx.call_member(member, calls::certificates(), limits::HEALTH_REPORT_TIMEOUT);
@@ -269,6 +270,20 @@ impl Diagnostics {
         }
         all.newer_than_backup = self.cx.state.read(State::clients_newer_than_backup);
         all.expiries.sort_by_key(|expiry| expiry.at);
-        Answer::Certificates(all)
+        all
+    }
+
+    /// The applications that could use no other member. A member reports all of its HTTP clients, because it does not
+    /// know the ports of the others.
+    pub async fn dependent_applications(&self) -> Vec<DependentApplication> {
+        let mut all = self.operation_log.dependents_of_all_members().await;
+        if all.iter().any(|row| row.why == Dependence::OneHttpPort) {
+            let ports = self.certificates().await.expiries;
+            let has_other_port =
+                |member| ports.iter().any(|port| port.kind.is_http() && port.kind.member() != Some(member));
+            let is_alone = self.cx.members().len() == 1;
+            all.retain(|row| row.why != Dependence::OneHttpPort || !(is_alone || has_other_port(row.member)));
+        }
+        all
     }
 }

@@ -104,8 +104,8 @@ pub enum ClientCommand {
     },
     /// Print the current authority.pem, for applications that cannot keep a cache of the list of members
     Authority {
-        /// Print only the CA of the KMIP port
-        #[arg(long)]
+        /// Print only the CA of the KMIP and HTTP ports
+        #[arg(long, visible_alias = "http")]
         kmip: bool,
     },
     /// Limit the objects, bytes, connections and calls of clients

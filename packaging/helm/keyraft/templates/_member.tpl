@@ -50,6 +50,12 @@ spec:
         - {name: KEYRAFT_KMIP, value: "{{ $members.listenAddress }}:5696"}
         - {name: KEYRAFT_KMIP_NAME, value: {{ join "," $names | quote }}}
         {{- end }}
+        {{- if .Values.http.enabled }}
+        {{- $service := printf "%s-http.%s.svc" $name .Release.Namespace }}
+        {{- $names := concat (list $service (print $service "." .Values.clusterDomain)) .Values.http.names }}
+        - {name: KEYRAFT_HTTP, value: "{{ $members.listenAddress }}:8200"}
+        - {name: KEYRAFT_HTTP_NAME, value: {{ join "," $names | quote }}}
+        {{- end }}
         {{- range $members.env }}
         - {{ toJson . }}
         {{- end }}
@@ -58,6 +64,9 @@ spec:
         - {name: metrics, containerPort: 9464}
         {{- if .Values.kmip.enabled }}
         - {name: kmip, containerPort: 5696}
+        {{- end }}
+        {{- if .Values.http.enabled }}
+        - {name: https, containerPort: 8200}
         {{- end }}
       {{- /* The port is closed while a new member waits for its peers, and a restart would not shorten that wait. */}}
       startupProbe:

@@ -26,3 +26,17 @@ spec:
   ports:
     - {name: kmip, port: 5696}
 {{- end }}
+{{- if .Values.http.enabled }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "keyraft.name" . }}-http
+  {{- include "keyraft.metadata" . | nindent 2 }}
+spec:
+  type: {{ .Values.http.serviceType }}
+  selector:
+    {{- include "keyraft.memberLabels" . | nindent 4 }}
+  ports:
+    - {name: https, port: 8200}
+{{- end }}

@@ -203,12 +203,12 @@ async fn port_follows_its_settings_and_explains_what_fails() {
 
     drop(TcpStream::connect(("127.0.0.1", port)).expect("connects"));
     connect(group, port, FIRST_CA).expect("is trusted");
-    assert!(!group.members[0].log().contains(Event::KmipHandshakeFailed.code()), "a health check is logged");
+    assert!(!group.members[0].log().contains(Event::PortHandshakeFailed.code()), "a health check is logged");
     let _silent = TcpStream::connect(("127.0.0.1", port)).expect("connects");
     check_handshakes(group, port, own).await;
     check_own_certificate(group, own, metrics).await;
-    wait_logged([&group.members[0]], &[Event::KmipHandshakeFailed.code(), "the timeout is 10 s"]).await;
-    assert_eq!(group.members[1].log().matches(Event::KmipBlocksUnused.code()).count(), 1);
+    wait_logged([&group.members[0]], &[Event::PortHandshakeFailed.code(), "the timeout is 10 s"]).await;
+    assert_eq!(group.members[1].log().matches(Event::PortBlocksUnused.code()).count(), 1);
     let removal = remove_member_at(group, 0, "m2").await;
     assert!(
         removal.contains("kmip-ca create") && removal.contains("revoke its kmip_certificate"),
@@ -232,7 +232,7 @@ async fn check_handshakes(group: &Group, port: u16, without_tls12: u16) {
         .and_then(|mut plain| plain.write_all(b"GET / HTTP/1.0\r\n\r\n"))
         .expect("sends");
     for why in ["sent no certificate", "not TLS"] {
-        wait_logged(&group.members, &[Event::KmipHandshakeFailed.code(), why]).await;
+        wait_logged(&group.members, &[Event::PortHandshakeFailed.code(), why]).await;
     }
     for (port, options, why) in [
         (without_tls12, "-tls1_2", "set member.kmip_tls12"),
@@ -242,7 +242,7 @@ async fn check_handshakes(group: &Group, port: u16, without_tls12: u16) {
         (port, "-CAfile web/authority.pem -verify_hostname other.test", "member.kmip_names"),
     ] {
         connect(group, port, options).expect_err(options);
-        wait_logged(&group.members, &[Event::KmipHandshakeFailed.code(), why]).await;
+        wait_logged(&group.members, &[Event::PortHandshakeFailed.code(), why]).await;
     }
     let members_port = group.status(0).await.members.remove(0).address;
     let refused =

@@ -71,7 +71,7 @@ async fn pykmip_has_the_keys_and_limits_of_every_other_client() {
         Event::ConnectionRefused,
         Event::CertificateRefused,
         Event::InvalidDataReceived,
-        Event::KmipBlocksUnused,
+        Event::PortBlocksUnused,
     ] {
         assert!(logs.contains(event.code()), "{event:?}: {logs}");
     }

@@ -1,4 +1,4 @@
-//! The certificates of KMIP ports. They have keys of their own and name no member, so they are useless at other ports.
+//! The certificates of KMIP and HTTP ports. They have keys of their own and name no member, so they are useless at other ports.
 
 use super::{PkiError, authority_named, name, parameters, read_certificate, serial, sign_as};
 use keyraft_client::tls::{self, SERVER_NAME};

@@ -1,34 +1,23 @@
-//! The KMIP port. Its clients are applications like those of the module: they have the same certificates and share
-//! their limits, and each of their calls goes through the failover to the same handler.
+//! The connections of the KMIP port. A client is recognized by its certificate when it connects.
 
-mod acceptor; // the TLS handshake
-mod certificate; // what the port presents
-
-pub use certificate::KmipCertificate;
-
-use super::{CONNECTIONS, Server, accept_all};
-use crate::blocking::spawn_blocking;
+use super::port::{Acceptor, ThisMember};
+use super::{CONNECTIONS, Server};
 use crate::transport::connection_limits::{ConnectionSlot, Origin};
 use crate::transport::pki::CertSubject;
 use crate::transport::{Caller, ConnectionId, Handler, client_certificate, handshake};
-use acceptor::Acceptor;
 use futures::FutureExt;
-use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
-use keyraft_client::{CallError, tcp};
 use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_kmip::{Session, Slot, ttlv};
-use keyraft_protocol::{ApiError, Channel, FailureKind, Request, Response};
+use keyraft_protocol::{Answer, ApiError, ApiResult, Channel, ClientRequest, FailureKind, Request, Response};
 use std::io;
-use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::server::TlsStream;
 use tracing::{debug, error};
@@ -39,50 +28,7 @@ const KMIP_REQUEST_MAX: Duration = Duration::from_secs(120);
 /// A connection without a request for this long is closed.
 const KMIP_IDLE_MAX: Duration = Duration::from_secs(3600);
 
-/// The settings of the KMIP port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KmipConfig {
-    /// Where it listens.
-    pub listen: SocketAddr,
-    /// PEM files with a certificate chain and its key, to present instead of a certificate of the KMIP CA.
-    pub certificate: Option<(PathBuf, PathBuf)>,
-    /// The host names and IP addresses in a certificate of the KMIP CA, besides the virtual addresses.
-    pub names: Vec<String>,
-    /// True if it also accepts TLS 1.2.
-    pub tls12: bool,
-}
-
-/// An open KMIP port.
-pub struct KmipListener {
-    listener: TcpListener,
-    acceptor: Arc<Acceptor>,
-}
-
-impl KmipListener {
-    /// Reads the certificate or creates its keys, and opens the port.
-    pub async fn open(config: &KmipConfig) -> io::Result<Self> {
-        let (address, config) = (config.listen, config.clone());
-        let certificate = spawn_blocking(|| KmipCertificate::open(config)).await??;
-        let acceptor = Acceptor::new(certificate.into()).map_err(io::Error::other)?.into();
-        Ok(Self { listener: crate::transport::bind_tcp(address).await?, acceptor })
-    }
-
-    /// What the port presents.
-    pub fn certificate(&self) -> Arc<KmipCertificate> {
-        self.acceptor.certificate.clone()
-    }
-}
-
-/// Serves KMIP clients until the server stops.
-pub(super) async fn serve(server: Arc<Server>, port: Option<KmipListener>) {
-    let Some(KmipListener { listener, acceptor }) = port else { return };
-    accept_all(server, listener, move |server, stream, origin, slot| {
-        server.serve_kmip(acceptor.clone(), stream, origin, slot).boxed()
-    })
-    .await;
-}
-
-/// A client's connection, as the failover's only server. The handler passes calls on to other members.
+/// A client's connection.
 #[derive(Clone)]
 struct Connection {
     id: ConnectionId,
@@ -91,34 +37,21 @@ struct Connection {
     handler: Arc<dyn Handler>,
 }
 
-impl Io for Connection {
-    async fn attempt(&self, attempt: Attempt<'_>) -> AttemptResult {
-        // Locate makes thousands of calls that never wait, and other tasks need this thread too.
-        tokio::task::coop::consume_budget().await;
-        let response = if self.handler.admits(&self.subject) {
-            self.handler.handle(self.id, self.caller.clone(), Request::Client(attempt.request.clone())).await
-        } else {
-            Response::Failed(handshake::removed(&self.subject))
-        };
-        AttemptResult::done(match response {
-            Response::Client(answer) => Ok(answer),
-            Response::Failed(failure) => Err(failure.into()),
-            _ => Err(ApiError::new(FailureKind::Internal, "the handler sent an unexpected answer").into()),
-        })
-    }
-
-    async fn probe(&self, _member: usize, _limit: Duration, _may_wait: bool) -> Result<bool, CallError> {
-        Ok(true)
-    }
-
-    async fn sleep(&self, time: Duration) {
-        sleep(time).await;
-    }
-}
-
 impl Connection {
+    async fn execute(self, request: ClientRequest) -> ApiResult<Answer> {
+        if !self.handler.admits(&self.subject) {
+            return Err(handshake::removed(&self.subject));
+        }
+        match self.handler.handle(self.id, self.caller, Request::Client(request)).await {
+            Response::Client(answer) => Ok(answer),
+            Response::Failed(failure) => Err(failure),
+            _ => Err(ApiError::new(FailureKind::Internal, "the handler sent an unexpected answer")),
+        }
+    }
+
     fn slot(&self) -> Slot {
-        let client = Arc::new(GroupClient::new(self.clone(), ClientOptions::new(1, limits::OVERALL)));
+        let executing = self.clone();
+        let client = Arc::new(ThisMember::client(move |request| executing.clone().execute(request).boxed()));
         let (this, logging) = (self.clone(), self.clone());
         Slot::new(move |request| {
             let client = client.clone();
@@ -151,7 +84,7 @@ impl Connection {
 }
 
 impl Server {
-    async fn serve_kmip(
+    pub(super) async fn serve_kmip(
         self: Arc<Self>,
         acceptor: Arc<Acceptor>,
         stream: TcpStream,
@@ -195,7 +128,6 @@ impl Server {
         stream: TcpStream,
         origin: &Origin,
     ) -> Option<(TlsStream<TcpStream>, Connection, ConnectionSlot)> {
-        tcp::prepare(&stream).map_err(|error| debug!(%error, "a KMIP connection failed")).ok()?;
         let stream = acceptor.accept(stream, origin).await?;
         let subject =
             client_certificate::kmip_subject(&*self.handler, stream.get_ref().1.peer_certificates()).await;

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 /// Stack size of a connection's thread. Token libraries run on it.
-const STACK_BYTES: usize = 1024 * 1024;
+pub(super) const STACK_BYTES: usize = 1024 * 1024;
 
 /// Serves one application until it disconnects or is removed, or the listener stops.
 pub(super) async fn serve(server: Arc<Server>, socket: io::Result<SlotSocket>, peer: Peer) {
@@ -95,7 +95,7 @@ pub(super) async fn serve(server: Arc<Server>, socket: io::Result<SlotSocket>, p
 }
 
 /// Ends the thread's read and its call when it is dropped, even if the task is aborted.
-struct CloseGuard(SlotSocket, CancellationToken);
+pub(super) struct CloseGuard(pub SlotSocket, pub CancellationToken);
 
 impl Drop for CloseGuard {
     fn drop(&mut self) {

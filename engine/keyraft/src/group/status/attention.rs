@@ -225,9 +225,9 @@ impl Items<'_> {
             self.add(Kind::Certificate, &text, "List their dates.", "client list");
         }
         for (member, why) in &report.problems {
-            let text = format!("the KMIP port of {member} cannot replace its certificate: {why}");
+            let text = format!("a port of {member} cannot replace its certificate: {why}");
             let check = self.installation.on_machine(*member, "check");
-            let step = step("Correct that on its machine.", check, Some(Event::KmipCertificateKept));
+            let step = step("Correct that on its machine.", check, Some(Event::PortCertificateKept));
             self.add_step(Kind::Certificate, &text, step);
         }
     }
@@ -323,11 +323,15 @@ fn renewal(row: &CertificateFields, installation: &Installation) -> Step {
         || installation.keyraft_with_files(&format!("client renew {0} --out {0}-renewed", word(&row.name)));
     let (advice, command) = match row.expiry.kind {
         ExpiryKind::KmipAuthority => ("Replace it.", installation.keyraft_changing("kmip-ca create")),
-        ExpiryKind::KmipPort(member) => {
+        ExpiryKind::KmipPort(member) | ExpiryKind::HttpPort(member) => {
             ("Find out why, on its machine.", installation.on_machine(member, "check"))
         }
         ExpiryKind::KmipOwn(_) => (
             "Replace it in the file of member.kmip_certificate, without a restart. Then look again.",
+            installation.keyraft("status"),
+        ),
+        ExpiryKind::HttpOwn(_) => (
+            "Replace it in the file of member.http_certificate, without a restart. Then look again.",
             installation.keyraft("status"),
         ),
         ExpiryKind::Client => ("Renew it, and install the new one.", renew()),

@@ -254,6 +254,7 @@ fields! {
             Dependence::OneSocket => "one-socket",
             Dependence::FixedList => "fixed-list",
             Dependence::OlderRelease => "older-release",
+            Dependence::OneHttpPort => "one-http-port",
         },
         sentence: String = dependence_warning(application),
         /// False for an older module at a member of the previous release, whose single address may be a load balancer's.
@@ -284,6 +285,9 @@ fn dependence_warning(application: &DependentApplication) -> String {
         Dependence::FixedList => {
             ", because its list has no other one: add members to its client.toml, or remove fixed_members. Without \
              that setting, its next call updates the list"
+        }
+        Dependence::OneHttpPort => {
+            ", because no other member that is in sync has an HTTP port: set member.http on the other members"
         }
         Dependence::OlderRelease => {
             ", unless its only address is a load balancer or a virtual address: upgrade its module, or add members to \

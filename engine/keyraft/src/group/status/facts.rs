@@ -321,7 +321,7 @@ fields! {
 }
 
 impl CertificateFields {
-    /// True if clients refuse a KMIP port because of it.
+    /// True if clients refuse a KMIP or HTTP port because of it.
     pub(super) fn stops_port(&self) -> bool {
         self.has_expired
             && (self.expiry.kind.member().is_some() || self.expiry.kind == ExpiryKind::KmipAuthority)
@@ -354,17 +354,21 @@ pub(super) fn expiry_problem(
 ) -> Option<(String, String)> {
     let (when, name) = (when_ending(*at, now)?, printable(name));
     let renew = format!("run 'keyraft client renew {name} --out DIR'");
+    let port = if kind.is_http() { "HTTP" } else { "KMIP" };
     Some(match kind {
         ExpiryKind::KmipAuthority => {
             (format!("the KMIP CA {when}"), "replace it with 'keyraft kmip-ca create'".into())
         }
-        ExpiryKind::KmipPort(member) => (
-            format!("the KMIP certificate of {member} {when}, and was not renewed"),
+        ExpiryKind::KmipPort(member) | ExpiryKind::HttpPort(member) => (
+            format!("the {port} certificate of {member} {when}, and was not renewed"),
             "run 'keyraft check' there".into(),
         ),
-        ExpiryKind::KmipOwn(member) => (
-            format!("the KMIP certificate '{name}' of {member} {when}"),
-            "replace it in the file of member.kmip_certificate, without a restart".into(),
+        ExpiryKind::KmipOwn(member) | ExpiryKind::HttpOwn(member) => (
+            format!("the {port} certificate '{name}' of {member} {when}"),
+            format!(
+                "replace it in the file of member.{}_certificate, without a restart",
+                port.to_lowercase()
+            ),
         ),
         ExpiryKind::Client => (
             format!("the certificate of the client {name} {when}"),

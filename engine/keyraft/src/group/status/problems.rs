@@ -276,7 +276,7 @@ fn scrubs(rows: &[MemberRow]) -> (Vec<Finding>, Vec<String>) {
     (problems, notes)
 }
 
-/// What makes clients refuse a KMIP port now.
+/// What makes clients refuse a KMIP or HTTP port now.
 fn expired_certificates(facts: &Facts) -> impl Iterator<Item = Finding> {
     facts.certificates.iter().filter(|row| row.stops_port()).filter_map(|row| {
         Some(

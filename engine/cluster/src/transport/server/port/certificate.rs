@@ -1,4 +1,4 @@
-//! What the KMIP port presents: certificates of the KMIP CA, or an operator's files. A new certificate applies to new
+//! What a port presents: certificates of the KMIP CA, or an operator's files. A new certificate applies to new
 //! connections.
 
 use std::fmt::{self, Display};
@@ -22,13 +22,13 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use zeroize::Zeroizing;
 
-use super::KmipConfig;
+use super::{PortConfig, PortKind};
 use crate::blocking::spawn_blocking;
 use crate::transport::pki::{self, PkiError};
 
-/// The certificates of a KMIP port.
-pub struct KmipCertificate {
-    config: KmipConfig,
+/// The certificates of a KMIP or HTTP port.
+pub struct PortCertificate {
+    config: PortConfig,
     /// The keys that the KMIP CA certifies. An operator's certificate needs none.
     keys: Vec<Zeroizing<KeyPair>>,
     /// One for each key, in order of preference.
@@ -39,9 +39,9 @@ pub struct KmipCertificate {
     problem: Mutex<Option<String>>,
 }
 
-impl KmipCertificate {
+impl PortCertificate {
     /// Reads the operator's files, or else creates keys. Blocks.
-    pub(super) fn open(config: KmipConfig) -> io::Result<Self> {
+    pub(super) fn open(config: PortConfig) -> io::Result<Self> {
         let first_stamps =
             config.certificate.as_ref().map(|(chain, key)| [change_stamp(chain), change_stamp(key)]);
         let (keys, presented) = match &config.certificate {
@@ -58,7 +58,7 @@ impl KmipCertificate {
         })
     }
 
-    pub fn config(&self) -> &KmipConfig {
+    pub fn config(&self) -> &PortConfig {
         &self.config
     }
 
@@ -74,7 +74,10 @@ impl KmipCertificate {
         let old = self.presented.send_replace(new.clone());
         *self.problem.lock() = None;
         if old.first().map(|old| &old.cert) != new.first().map(|new| &new.cert) {
-            info!(code = Event::KmipCertificateReplaced.code(), "the KMIP port has a new certificate");
+            info!(
+                code = Event::PortCertificateReplaced.code(),
+                "the {} port has a new certificate", self.config.kind
+            );
         }
     }
 
@@ -84,7 +87,7 @@ impl KmipCertificate {
     }
 }
 
-impl ResolvesServerCert for KmipCertificate {
+impl ResolvesServerCert for PortCertificate {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let all = self.presented.borrow();
         let usable = all.iter().find(|one| one.key.choose_scheme(hello.signature_schemes()).is_some());
@@ -93,9 +96,9 @@ impl ResolvesServerCert for KmipCertificate {
     }
 }
 
-impl fmt::Debug for KmipCertificate {
+impl fmt::Debug for PortCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("KmipCertificate(..)")
+        f.write_str("PortCertificate(..)")
     }
 }
 
@@ -122,17 +125,17 @@ fn read_certificate(chain_file: &Path, key_file: &Path) -> io::Result<CertifiedK
     }
     if labels.iter().filter(|label| *label != "EC PARAMETERS").count() > certified.cert.len() + 1 {
         let blocks = labels.join(", ");
-        warn!(code = Event::KmipBlocksUnused.code(), %blocks, "the KMIP port does not use all blocks of its files");
+        warn!(code = Event::PortBlocksUnused.code(), %blocks, file = %chain_file.display(), "a port does not use all blocks of its files");
     }
     Ok(certified)
 }
 
 // Notices that an operator's files have changed, and reports when a certificate ends and why it was not replaced.
 
-/// How often a member looks whether the files of `kmip_certificate` and `kmip_key` have changed.
-const KMIP_FILES_POLL: Duration = Duration::from_secs(1);
+/// How often a member looks whether the files of a certificate and its key have changed.
+const FILES_POLL: Duration = Duration::from_secs(1);
 
-impl KmipCertificate {
+impl PortCertificate {
     /// Reads the operator's files again whenever they change. Never returns.
     pub async fn reload_loop(&self, files: &(PathBuf, PathBuf)) {
         let (mut seen, mut loaded) = (None, self.first_stamps);
@@ -156,22 +159,24 @@ impl KmipCertificate {
                 }
                 None => {}
             }
-            tokio::time::sleep(KMIP_FILES_POLL).await;
+            tokio::time::sleep(FILES_POLL).await;
         }
     }
 
     /// Records why the certificate could not be replaced, and logs each reason once.
     pub fn report(&self, why: String) {
         if self.problem.lock().replace(why.clone()).as_ref() != Some(&why) {
-            warn!(code = Event::KmipCertificateKept.code(), %why, "the KMIP port cannot replace its certificate");
+            warn!(code = Event::PortCertificateKept.code(), %why, "the {} port cannot replace its certificate", self.config.kind);
         }
     }
 
     /// The ends of what the port presents, without the KMIP CA.
     pub fn expiries(&self, me: MemberId) -> Vec<Expiry> {
-        let (kind, count) = match self.config.certificate {
-            Some(_) => (ExpiryKind::KmipOwn(me), usize::MAX),
-            None => (ExpiryKind::KmipPort(me), 1),
+        let (kind, count) = match (self.config.kind, &self.config.certificate) {
+            (PortKind::Kmip, Some(_)) => (ExpiryKind::KmipOwn(me), usize::MAX),
+            (PortKind::Kmip, None) => (ExpiryKind::KmipPort(me), 1),
+            (PortKind::Http, Some(_)) => (ExpiryKind::HttpOwn(me), usize::MAX),
+            (PortKind::Http, None) => (ExpiryKind::HttpPort(me), 1),
         };
         let presented = self.presented.borrow().first().cloned();
         let chain = presented.iter().flat_map(|presented| &presented.cert).take(count);

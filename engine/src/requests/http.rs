@@ -1,0 +1,80 @@
+//! What the HTTP port needs of its member. The program speaks the protocol, and finds each request's client by its
+//! access token. From there on, a call takes the way of any application's call.
+
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, FutureExt, ready};
+use keyraft_protocol::frames::blocking::Pipe;
+use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, Request};
+
+use super::Service;
+use crate::transport::{Caller, HttpConnection, ServeHttp, ThisMember};
+
+/// The `process` of all calls. Many clients connect anew for each request, and nothing shows which connections belong
+/// together.
+const HTTP_PROCESS: u64 = 1;
+
+/// The protocol of the HTTP port.
+pub trait HttpServer: Send + Sync {
+    /// See [`ServeHttp`].
+    fn serve(&self, service: &Service, connection: Arc<HttpConnection>, pipe: &mut dyn Pipe);
+}
+
+impl Service {
+    pub(crate) fn serve_http_with(&self, server: Arc<dyn HttpServer>) -> ServeHttp {
+        let service = self.clone();
+        Arc::new(move |connection: Arc<HttpConnection>, pipe: &mut dyn Pipe| {
+            server.serve(&service, connection, pipe)
+        })
+    }
+
+    /// Executes the calls of a client whose token was accepted, and repeats them if that can help. It blocks for the use of
+    /// a key, so only the connection's thread may call it.
+    pub fn sender_for(
+        &self,
+        caller: Caller,
+        connection: Arc<HttpConnection>,
+    ) -> impl Fn(ClientRequest) -> BoxFuture<'static, ApiResult<Answer>> + Send + Sync + use<> {
+        let (service, executing) = (self.clone(), (self.clone(), caller.clone()));
+        let failover = Arc::new(ThisMember::client(move |request| {
+            let (service, caller) = executing.clone();
+            async move { service.execute_for_token(&caller, request).await }.boxed()
+        }));
+        move |mut request| {
+            if let ClientRequest::Slot(call) = &mut request {
+                call.process = HTTP_PROCESS;
+            }
+            if let Some(result) =
+                connection.call_token(|| service.execute_inline(&caller, None, &mut request))
+            {
+                return ready(result).boxed();
+            }
+            let failover = failover.clone();
+            async move { failover.send_within(keyraft_core::limits::OVERALL, request).await }.boxed()
+        }
+    }
+
+    /// The login was recorded when the token was issued, so a connection adds no record.
+    async fn execute_for_token(&self, caller: &Caller, request: ClientRequest) -> ApiResult<Answer> {
+        let mut request = Request::Client(request);
+        self.0.quotas.limit_call_rate(caller, &mut request).await?;
+        let Request::Client(mut request) = request else {
+            return Err(ApiError::new(FailureKind::Internal, "the quota has changed the kind of a request"));
+        };
+        let client = self.admit(caller, &mut request)?;
+        self.0.execute_and_record(client, request).boxed().await
+    }
+
+    /// A number that changes with keys, grants and partitions, but not with values or access tokens. None if another
+    /// member may have answered such a change that this one has not applied. A change is answered only after the members
+    /// in sync have applied it, or at least the first of its two entries.
+    pub fn key_change_marker(&self) -> Option<u64> {
+        self.0.serving.check_may_answer().ok()?;
+        self.0.cx.state.settled_keys().map(|index| index.0)
+    }
+
+    /// True if it executes the uses of keys, or passes them on as a standby member.
+    pub fn serves(&self) -> bool {
+        self.0.diagnostics.refusal_reason().is_none()
+    }
+}

@@ -1,0 +1,205 @@
+//! The member, as the translation reaches it through one connection.
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use keyraft_core::domain::{CertificateUse, Fingerprint, Name, TokenText};
+use keyraft_core::limits;
+use keyraft_engine::access_tokens::ValidToken;
+use keyraft_engine::member::Service;
+use keyraft_engine::transport::{Caller, HttpConnection, client_certificate};
+use keyraft_openbao::{Client, Health, Jwks, Login, Member, Proof, Sender};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Each connection may have a body of this size. Longer ones, and those of unknown length, take turns.
+const SMALL_BODY_MAX_BYTES: u64 = 64 * 1024;
+/// The requests with such a body that are in progress at once.
+const LARGE_BODIES_MAX: usize = 32;
+/// Those of one client, so that it cannot hold up the others by sending slowly.
+const LARGE_BODIES_EACH_CLIENT_MAX: usize = 8;
+
+pub(super) struct ThisConnection {
+    service: Service,
+    connection: Arc<HttpConnection>,
+    large_bodies: Arc<LargeBodies>,
+    /// The client of the latest valid token. It only saves the next request from building another sender.
+    last_client: Mutex<Option<Client>>,
+    body: Mutex<Body>,
+}
+
+/// The body of the request in progress.
+enum Body {
+    Small,
+    Large,
+    Admitted { _turn: [OwnedSemaphorePermit; 2] },
+}
+
+impl ThisConnection {
+    pub fn new(service: Service, connection: Arc<HttpConnection>, large_bodies: Arc<LargeBodies>) -> Self {
+        Self {
+            service,
+            connection,
+            large_bodies,
+            last_client: Mutex::default(),
+            body: Mutex::new(Body::Small),
+        }
+    }
+
+    pub fn begin_request(&self, body_bytes: u64) {
+        *self.body.lock() = if body_bytes > SMALL_BODY_MAX_BYTES { Body::Large } else { Body::Small };
+    }
+
+    pub fn end_request(&self) {
+        *self.body.lock() = Body::Small;
+    }
+
+    /// Checks a token, and counts the connection for its client.
+    async fn accept(&self, token: Option<&str>) -> ApiResult<(ValidToken, Client)> {
+        let text = "the request has no access token: log in, or get one with 'keyraft client token'";
+        let token = token.ok_or_else(|| ApiError::new(FailureKind::Forbidden, text))?;
+        let valid = self.service.access_tokens().authenticate(token).await;
+        let valid = valid.inspect_err(|failure| self.connection.log_refused_token(failure))?;
+        let (name, mut last) = (&valid.token.client, self.last_client.lock());
+        if let Some(client) = last.as_ref().filter(|client| client.name == *name).cloned() {
+            return Ok((valid, client));
+        }
+        let caller = Caller::Application(name.clone());
+        self.connection.count_for(&caller)?;
+        let sender = Sender::new(self.service.sender_for(caller, self.connection.clone()));
+        let client = last.insert(Client { name: name.clone(), sender }).clone();
+        Ok((valid, client))
+    }
+
+    /// The key that the caller has proved in the handshake.
+    fn tls_key(&self) -> Option<Fingerprint> {
+        let certificate = self.connection.certificate.as_ref()?;
+        client_certificate::describe(certificate, CertificateUse::Both).ok().map(|described| described.tls)
+    }
+}
+
+fn login(valid: ValidToken) -> Login {
+    Login { seconds_left: valid.seconds_left(), token: valid.token }
+}
+
+impl Member for ThisConnection {
+    fn authenticate<'a>(&'a self, token: Option<&'a str>) -> BoxFuture<'a, ApiResult<Client>> {
+        Box::pin(async move {
+            let (_, client) = self.accept(token).await?;
+            let is_large = matches!(*self.body.lock(), Body::Large);
+            if is_large {
+                let _turn = self.large_bodies.wait_for_turn(&client.name).boxed().await?;
+                *self.body.lock() = Body::Admitted { _turn };
+            }
+            Ok(client)
+        })
+    }
+
+    fn log_in<'a>(&'a self, proof: Proof<'a>) -> BoxFuture<'a, ApiResult<(TokenText, Login)>> {
+        Box::pin(async move {
+            let tokens = self.service.access_tokens();
+            let (text, valid) = match proof {
+                Proof::Jwt { role, jwt } => tokens.log_in_by_jwt(role, jwt).await?,
+                Proof::Certificate => {
+                    let text =
+                        "the connection has no usable client certificate: see 'keyraft client add --help'";
+                    let tls = self.tls_key().ok_or_else(|| ApiError::new(FailureKind::Forbidden, text))?;
+                    tokens.log_in_by_certificate(tls).await?
+                }
+            };
+            Ok((text, login(valid)))
+        })
+    }
+
+    fn look_up<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<Login>> {
+        Box::pin(async move { self.accept(Some(token)).await.map(|(valid, _)| login(valid)) })
+    }
+
+    fn renew<'a>(
+        &'a self,
+        token: &'a str,
+        increment_seconds: Option<u64>,
+    ) -> BoxFuture<'a, ApiResult<Login>> {
+        let renewed = self.service.access_tokens().renew(token, increment_seconds, self.tls_key());
+        renewed.map(|renewed| renewed.map(login)).boxed()
+    }
+
+    fn revoke<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<()>> {
+        self.service.access_tokens().revoke(token)
+    }
+
+    fn change_marker(&self) -> Option<u64> {
+        self.service.key_change_marker()
+    }
+
+    fn health(&self) -> Health {
+        Health { serves: self.service.serves() }
+    }
+
+    fn jwks<'a>(&'a self, _partition: &'a Name, _ring: &'a str) -> BoxFuture<'a, ApiResult<Option<Jwks>>> {
+        Box::pin(async { Ok(None) })
+    }
+}
+
+/// Bounds the memory for the bodies of all connections.
+pub(super) struct LargeBodies {
+    all: Arc<Semaphore>,
+    of_clients: Mutex<BTreeMap<Name, Weak<Semaphore>>>,
+}
+
+impl Default for LargeBodies {
+    fn default() -> Self {
+        Self { all: Semaphore::new(LARGE_BODIES_MAX).into(), of_clients: Mutex::default() }
+    }
+}
+
+impl LargeBodies {
+    fn share_of(&self, client: &Name) -> Arc<Semaphore> {
+        let mut shares = self.of_clients.lock();
+        shares.retain(|_, share| share.strong_count() > 0);
+        shares.get(client).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let share = Arc::new(Semaphore::new(LARGE_BODIES_EACH_CLIENT_MAX));
+            shares.insert(client.clone(), Arc::downgrade(&share));
+            share
+        })
+    }
+
+    async fn wait_for_turn(&self, client: &Name) -> ApiResult<[OwnedSemaphorePermit; 2]> {
+        let turn = async {
+            let own = self.share_of(client).acquire_owned().await.ok()?;
+            Some([own, self.all.clone().acquire_owned().await.ok()?])
+        };
+        tokio::time::timeout(limits::OVERALL, turn).await.ok().flatten().ok_or_else(|| {
+            let text = format!(
+                "too many requests with more than {SMALL_BODY_MAX_BYTES} bytes are in progress: try again"
+            );
+            ApiError::new(FailureKind::Busy, text)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn one_client_cannot_take_all_turns() {
+        let (bodies, mut turns) = (LargeBodies::default(), Vec::new());
+        let name = |number: usize| format!("client-{number}").parse::<Name>().expect("is a name");
+        for client in (0..LARGE_BODIES_MAX / LARGE_BODIES_EACH_CLIENT_MAX).map(name) {
+            for _ in 0..LARGE_BODIES_EACH_CLIENT_MAX {
+                turns.push(bodies.wait_for_turn(&client).await.expect("is its turn"));
+            }
+            assert_eq!(
+                bodies.wait_for_turn(&client).await.expect_err("has its share").kind,
+                FailureKind::Busy
+            );
+        }
+        bodies.wait_for_turn(&name(99)).await.expect_err("all turns are taken");
+        turns.clear();
+        assert!(bodies.wait_for_turn(&name(99)).await.is_ok());
+        assert_eq!(bodies.of_clients.lock().len(), 1);
+    }
+}
