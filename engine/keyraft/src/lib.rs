@@ -237,6 +237,7 @@ mod verdict; // how well a group is
 pub use access::grants::{ClientInfo, ClientRole, QuotaScope, Quotas, Resource};
 #[cfg(feature = "hsm-member")]
 pub use access::new_client::NewClient;
+pub use access::scope::GrantScope;
 pub use backups::{Backup, BackupSummary};
 pub use error::Error;
 pub use group::admin::asynchronous::Admin;

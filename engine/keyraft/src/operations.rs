@@ -2,7 +2,7 @@
 //!
 //! Most of it is methods of [`Requests`], which stand in the folders of their topics.
 
-pub use crate::access::records::{Records, quotas_of, roles_by_client};
+pub use crate::access::records::{Records, Roles, quotas_of, roles_by_client};
 #[cfg(feature = "hsm-member")]
 pub use crate::access::{client_folder, files};
 pub use crate::backups::Download;

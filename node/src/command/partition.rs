@@ -1,8 +1,8 @@
 //! `partition`, which separates the keys of applications, and `pin`.
 
-use keyraft::operations::token_uri;
+use keyraft::operations::{Roles, token_uri};
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{ClientRole, PartitionChange, PartitionSettings, QuotaUsage, Resource, Role};
+use keyraft_core::domain::{GrantScope, PartitionChange, PartitionSettings, QuotaUsage, Resource, Role};
 use keyraft_core::limits::KEEP_DELETED_MAX_SECONDS;
 use keyraft_protocol::{PartitionRow, SecretBytes};
 
@@ -176,9 +176,6 @@ async fn create(
     Ok(created_partition(&find_partition(client, name).await?))
 }
 
-/// The roles of one client by partition, or those in one partition by client.
-pub(crate) type Roles = Vec<(String, ClientRole)>;
-
 fn list_partitions(rows: &[PartitionRow]) -> CommandOutput {
     let lines = rows.iter().map(|row| {
         vec![
@@ -251,16 +248,20 @@ pub(crate) fn format_keep_deleted(seconds: u64) -> String {
 }
 
 fn roles_in(row: &PartitionRow) -> Roles {
-    row.grants.iter().map(|(client, role)| (client.to_string(), *role)).collect()
+    row.grants.iter().map(|(client, role)| (client.to_string(), *role, row.scopes.get(client).cloned())).collect()
 }
 
 pub(crate) fn roles_text(roles: &Roles) -> String {
-    let parts: Vec<_> = roles.iter().map(|(name, role)| format!("{name} ({role})")).collect();
+    let parts: Vec<_> = roles.iter().map(|(name, role, scope)| format!("{name} ({role}{})", GrantScope::clause(scope.as_ref()))).collect();
     if parts.is_empty() { "none".into() } else { parts.join(", ") }
 }
 
 pub(crate) fn roles_json(roles: &Roles) -> BTreeMap<String, String> {
-    roles.iter().map(|(name, role)| (name.clone(), role.to_string())).collect()
+    roles.iter().map(|(name, role, _)| (name.clone(), role.to_string())).collect()
+}
+
+pub(crate) fn scopes_json(roles: &Roles) -> BTreeMap<String, Vec<String>> {
+    roles.iter().filter_map(|(name, _, scope)| Some((name.clone(), scope.as_ref()?.entries()))).collect()
 }
 
 fields! {
@@ -279,6 +280,8 @@ fields! {
         keep_deleted_seconds: u64 = row.keep_deleted_seconds,
         deleted: u64 = row.deleted,
         grants: BTreeMap<String, String> = roles_json(&roles_in(row)),
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        allow: BTreeMap<String, Vec<String>> = scopes_json(&roles_in(row)),
     }
     struct Partitions { partitions: Vec<PartitionFields> }
     struct LockRule { #[serde(skip_serializing_if = "Option::is_none")] unlocked_keys: Option<&'static str> }

@@ -6,7 +6,7 @@ use super::present::{Partition, Present, ring_of};
 use crate::command::key::lookup::label_of;
 use crate::command::partition::format_keep_deleted;
 use crate::command::prelude::*;
-use keyraft_core::domain::{
+use keyraft_core::domain::{GrantScope, 
     AttributeType as A, CertificateUse, HostConfig, KeyAlgorithm, KeyFingerprint, OPTIONS, OptionValue,
     Principal, RING_ID_PREFIX, Resource, Server, UNLIMITED, has_usage,
 };
@@ -185,7 +185,7 @@ fn client(group: &Present, who: &Principal) -> Option<ClientTable> {
     let grants = group
         .grants_of(who)
         .into_iter()
-        .map(|(partition, role)| GrantTable { partition, role: role.to_string() });
+        .map(|(partition, role)| GrantTable { allow: group.scope_of(who, &partition).map(GrantScope::entries), partition, role: role.to_string() });
     let table = ClientTable {
         kmip: details
             .and_then(|it| it.certificate.as_ref())

@@ -107,6 +107,8 @@ pub(super) struct ClusterTable {
 pub(super) struct GrantTable {
     pub partition: Name,
     pub role: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow: Option<Vec<String>>,
 }
 
 /// Options or quotas, by their names.

@@ -6,7 +6,7 @@ use crate::command::key::creation::traits::parse_id;
 use crate::command::key::show::fetch_fingerprints;
 use crate::command::prelude::*;
 use keyraft::operations::Records;
-use keyraft_core::domain::{
+use keyraft_core::domain::{GrantScope, 
     ApprovalRules, AttributeType as A, AttributeValue as V, ClientRole, Feature, KeyFingerprint, ObjectClass,
     OperatorRole, Principal, RING_ID_PREFIX, Resource, Retired, RingVersion, RuleScope, machine_client,
 };
@@ -130,6 +130,11 @@ impl Present {
     /// A client's roles, its oldest grant first.
     pub(super) fn grants_of(&self, who: &Principal) -> Vec<(Name, ClientRole)> {
         self.grants.get(who).cloned().unwrap_or_default()
+    }
+
+    /// None if a client has the whole partition, or no role in it.
+    pub(super) fn scope_of(&self, who: &Principal, partition: &Name) -> Option<&GrantScope> {
+        self.partitions.get(partition)?.row.scopes.get(who)
     }
 
     /// True if an approval rule holds for a partition.

@@ -227,7 +227,12 @@ pub fn fingerprint(certificate: &[u8]) -> Result<Fingerprint, PkiError> {
 
 /// The fingerprint of a TLS key (PKCS#8 DER), which is equal to that of its certificates.
 pub fn key_fingerprint(key: &[u8]) -> Result<Fingerprint, PkiError> {
-    Ok(fingerprint_of(&read_key(key)?.subject_public_key_info()))
+    Ok(fingerprint_of(&public_key(key)?))
+}
+
+/// The SubjectPublicKeyInfo (DER) of a TLS key.
+pub fn public_key(key: &[u8]) -> Result<Vec<u8>, PkiError> {
+    Ok(read_key(key)?.subject_public_key_info())
 }
 
 /// The fingerprint of the key in a certificate request, after the request's signature was verified. Before a

@@ -73,7 +73,7 @@ impl Admin {
         let (group, name, partition) = (call.of_operator()?, parse_name(name)?, parse_name(partition)?);
         let granted = group.find_partition(&partition).await?;
         let purpose = Certification::AddClient { partition, role: role.stored(), host_config: None };
-        NewClient::certify(group, &name, granted.as_slice(), &purpose).await
+        NewClient::certify(group, &name, granted.as_slice(), &purpose, None).await
     }
 
     /// Gives an application new credentials in place of its old ones. Processes that have the old ones are locked out
@@ -92,7 +92,7 @@ impl Admin {
             )));
         }
         let granted = group.partitions_of(&name).await?;
-        NewClient::certify(group, &name, &granted, &Certification::ReplaceClient { keep_old: false }).await
+        NewClient::certify(group, &name, &granted, &Certification::ReplaceClient { keep_old: false }, None).await
     }
 
     /// Lists the applications that have a certificate, by name.
@@ -135,7 +135,7 @@ impl Admin {
         self.manage_clients(call, ManagementChange::ResumeClients(None)).await
     }
 
-    /// Gives a client a role in a partition, or changes that role. It keeps its roles in other partitions. `client` is
+    /// Gives a client a role in a partition, or changes that role. It keeps its scope, and its other roles. `client` is
     /// the name of an application, or `uid:N` for a user of the members' sockets.
     ///
     /// # Errors
@@ -346,7 +346,7 @@ fn client_of(scope: &QuotaScope) -> Result<Option<Principal>, Error> {
     }
 }
 
-fn parse_client(text: &str) -> Result<Principal, Error> {
+pub(super) fn parse_client(text: &str) -> Result<Principal, Error> {
     Principal::parse_client(text)
         .ok_or_else(|| Error::Refused(format!("'{text}' is neither the name of a client nor uid:N")))
 }

@@ -1,5 +1,7 @@
 //! Clients, roles and quotas, as the functions of `Admin` describe them.
 
+use super::records::Roles;
+use super::scope::GrantScope;
 use keyraft_client::domain::{self, LoginMethod, QuotaUsage, UNLIMITED};
 use keyraft_client::protocol::ClientRow;
 use std::collections::BTreeMap;
@@ -12,6 +14,8 @@ pub struct ClientInfo {
     pub name: String,
     /// Its role in each of its partitions.
     pub grants: BTreeMap<String, ClientRole>,
+    /// Its scope in each of those partitions that it cannot use as a whole.
+    pub scopes: BTreeMap<String, GrantScope>,
     /// The [host configuration](crate::HostConfig) that it is bound to.
     pub host_config: Option<String>,
     /// True if its certificate logs it in without a PIN.
@@ -19,10 +23,12 @@ pub struct ClientInfo {
 }
 
 impl ClientInfo {
-    pub(crate) fn new(row: ClientRow, roles: Vec<(String, domain::ClientRole)>) -> Self {
+    pub(crate) fn new(row: ClientRow, roles: Roles) -> Self {
+        let scoped = roles.iter().filter(|(.., scope)| scope.is_some());
         Self {
             name: row.name.into(),
-            grants: roles.into_iter().map(|(partition, role)| (partition, ClientRole::new(role))).collect(),
+            scopes: scoped.map(|(partition, _, scope)| (partition.clone(), GrantScope(scope.clone()))).collect(),
+            grants: roles.into_iter().map(|(partition, role, _)| (partition, ClientRole::new(role))).collect(),
             host_config: row.host_config.map(String::from),
             has_certificate_login: row.login == LoginMethod::Certificate,
         }

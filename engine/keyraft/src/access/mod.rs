@@ -20,3 +20,4 @@ pub(crate) mod grants; // roles and quotas as arguments and results
 pub(crate) mod new_client; // the credentials of a new client
 #[doc(hidden)]
 pub mod records; // the records of clients, also for the commands
+pub(crate) mod scope; // grants that name keys, rings and values

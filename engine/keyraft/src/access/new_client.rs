@@ -5,9 +5,10 @@ use super::files::{NewFile, prepare_folder};
 use crate::calls::Requests;
 use crate::error::file_error;
 use crate::{ConnectOptions, Credentials, Error};
-use keyraft_client::domain::{Certification, Name};
+use keyraft_client::domain::{self, CertificateUse, Certification, GrantScope, KeyDefaults, LoginMethod, Name};
+use keyraft_client::limits;
 use keyraft_client::operator_folder::KEY;
-use keyraft_client::protocol::{ApiError, FailureKind, PartitionRow, typed};
+use keyraft_client::protocol::{ApiError, CertificateSource, Enrollment, EnrollmentPurpose, FailureKind, PartitionRow, typed};
 use keyraft_client::text::to_pem;
 use keyraft_engine::transport::pki::{self, PkiError};
 use std::fmt;
@@ -48,12 +49,27 @@ impl NewClient {
         name: &Name,
         partitions: &[PartitionRow],
         purpose: &Certification,
+        scope: Option<GrantScope>,
     ) -> Result<Self, Error> {
         let contents = FolderContents::read(group, partitions).await?;
         let no_key = |error: PkiError| Error::Unavailable(format!("no key for the client '{name}': {error}"));
         let key = pki::new_tls_key().map_err(no_key)?;
-        let certified =
-            group.objects()?.certify(name, &pki::signing_request(&key).map_err(no_key)?, purpose).await;
+        let certified = match (purpose.clone(), scope) {
+            // Only an enrollment can carry a scope.
+            (Certification::AddClient { partition, role, host_config }, scope @ Some(_)) => {
+                let (partition, login, keys) = (Some(partition), LoginMethod::Pin, KeyDefaults::Protected);
+                let days = (limits::CERTIFICATE_LIFE.as_secs() / (24 * 60 * 60)) as u16;
+                let public_key = pki::public_key(&key).map_err(no_key)?;
+                let enrollment = Enrollment {
+                    name: name.clone(),
+                    purpose: EnrollmentPurpose::Add(domain::NewClient { partition, role, host_config, login, keys, scope }),
+                    source: CertificateSource::Issue { public_key, subject: None, days },
+                    used_by: CertificateUse::Module,
+                };
+                group.objects()?.enroll(&enrollment).await
+            }
+            _ => group.objects()?.certify(name, &pki::signing_request(&key).map_err(no_key)?, purpose).await,
+        };
         // No repetition would have the same key.
         if let Err(ApiError { approval: Some(id), .. }) = certified {
             group.request(typed::cancel_approval(id)).await?;

@@ -2,7 +2,7 @@
 
 use crate::calls::Requests;
 use keyraft_client::domain::{
-    CertificateUse, ClientDetails, ClientRecord, ClientRole, Feature, MemberId, Name, PartitionChange,
+    CertificateUse, ClientDetails, ClientRecord, ClientRole, Feature, GrantScope, MemberId, Name, PartitionChange,
     Principal, machine_client,
 };
 use keyraft_client::limits::CLIENT_RECORDS_PAGE_MAX;
@@ -134,12 +134,15 @@ fn without_origins(details: BTreeMap<Name, ClientDetails>) -> Records {
     details.into_iter().map(|(name, details)| (name, details.into())).collect()
 }
 
+/// Roles with their scopes, each under the name of its partition or its client.
+pub type Roles = Vec<(String, ClientRole, Option<GrantScope>)>;
+
 /// The roles of each client, with the names of their partitions.
-pub fn roles_by_client(rows: &[PartitionRow]) -> BTreeMap<Principal, Vec<(String, ClientRole)>> {
+pub fn roles_by_client(rows: &[PartitionRow]) -> BTreeMap<Principal, Roles> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for row in rows {
         for (client, role) in &row.grants {
-            all.entry(client.clone()).or_default().push((row.name.to_string(), *role));
+            all.entry(client.clone()).or_default().push((row.name.to_string(), *role, row.scopes.get(client).cloned()));
         }
     }
     all

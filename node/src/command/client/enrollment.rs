@@ -5,7 +5,7 @@ use keyraft::operations::files::{NewFile, prepare_folder};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{
     ApplicationName, CertificateUse, Certification, ClientCertificate, ClientDetails, ClientRole, Curve,
-    Fingerprint, KeyAlgorithm, KeyDefaults, LoginMethod, NewClient,
+    Fingerprint, GrantScope, KeyAlgorithm, KeyDefaults, LoginMethod, NewClient,
 };
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
@@ -13,6 +13,7 @@ use keyraft_protocol::{CertificateSource, Enrollment, EnrollmentPurpose};
 use zeroize::Zeroizing;
 
 use super::files;
+use super::scope::Allow;
 use crate::cli::global::default_partition;
 use crate::command::credentials::NewCredentials;
 use crate::command::prelude::*;
@@ -303,8 +304,8 @@ fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
             };
             lines.push(("user and password", login.into()));
             format!(
-                "the client {name} was added as {} of the partition {partition}, with {} keys",
-                new.role, new.keys
+                "the client {name} was added as {} of the partition {partition}{}, with {} keys",
+                new.role, GrantScope::clause(new.scope.as_ref()), new.keys
             )
         }
         (EnrollmentPurpose::Renew { .. }, Some(end)) => {
@@ -343,8 +344,8 @@ fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
 fn plain_text(client: &EnrolledClient<'_>) -> String {
     let (done, uris): (String, &[String]) = match &client.enrollment.purpose {
         EnrollmentPurpose::Add(new) => match &new.partition {
-            Some(partition) if *partition != default_partition() || new.role != ClientRole::Officer => (
-                format!("was added as {} of the partition {partition}", new.role),
+            Some(partition) if *partition != default_partition() || new.role != ClientRole::Officer || new.scope.is_some() => (
+                format!("was added as {} of the partition {partition}{}", new.role, GrantScope::clause(new.scope.as_ref())),
                 client.contents.token_uris.as_slice(),
             ),
             _ => ("was added".to_string(), &[][..]),
@@ -408,20 +409,22 @@ pub struct ClientAdd {
     /// The client's role in the partition of --partition. By default user, or officer with --kmip
     #[arg(long, value_name = "user|officer", requires = "partition", value_parser = values::parse_role)]
     pub role: Option<ClientRole>,
+    #[command(flatten)]
+    pub allow: Allow,
     /// Whether the client can fetch the values of the keys that it creates by KMIP. By default protected, or readable
     /// with --kmip
     #[arg(long, value_name = "readable|protected", value_parser = values::parse_keys)]
     pub keys: Option<KeyDefaults>,
     /// Give an existing application a new TLS key. Its old folder stops working. Its roles, settings and objects stay
-    #[arg(long, conflicts_with_all = ["host_config", "partition", "role", "keys"])]
+    #[arg(long, conflicts_with_all = ["host_config", "partition", "role", "allow", "keys"])]
     pub replace: bool,
     #[command(flatten)]
     pub options: CertificateOptions,
 }
 
-fn purpose_of(add: &ClientAdd) -> EnrollmentPurpose {
+fn purpose_of(add: &ClientAdd) -> Result<EnrollmentPurpose> {
     if add.replace {
-        return EnrollmentPurpose::Renew { overlap_seconds: 0 };
+        return Ok(EnrollmentPurpose::Renew { overlap_seconds: 0 });
     }
     let (partition, login, keys) = if add.kmip {
         (None, LoginMethod::Certificate, KeyDefaults::Readable)
@@ -429,21 +432,22 @@ fn purpose_of(add: &ClientAdd) -> EnrollmentPurpose {
         (Some(default_partition()), LoginMethod::Pin, KeyDefaults::Protected)
     };
     let role = if add.kmip || add.partition.is_none() { ClientRole::Officer } else { ClientRole::User };
-    EnrollmentPurpose::Add(NewClient {
+    let role = add.role.unwrap_or(role);
+    Ok(EnrollmentPurpose::Add(NewClient {
         partition: add.partition.clone().or(partition),
-        role: add.role.unwrap_or(role),
+        role,
         host_config: add.host_config.clone(),
         login,
         keys: add.keys.unwrap_or(keys),
-        scope: None,
-    })
+        scope: add.allow.scope(role)?,
+    }))
 }
 
 pub(crate) async fn add_or_replace(client: Requests<'_>, add: &ClientAdd) -> Result<CommandOutput> {
     let ClientAdd { name, options, .. } = add;
     let out = &add.out.clone().unwrap_or_else(|| name.to_string().into());
     let is_plain = !add.kmip && add.keys.is_none() && *options == CertificateOptions::default();
-    Folder { name, out, is_for_kmip: add.kmip, is_plain, options }.enroll(client, purpose_of(add)).await
+    Folder { name, out, is_for_kmip: add.kmip, is_plain, options }.enroll(client, purpose_of(add)?).await
 }
 
 /// `client add` for an officer of `default`.
@@ -460,6 +464,7 @@ pub(crate) async fn add_client(
         host_config,
         partition: None,
         role: None,
+        allow: Allow::default(),
         keys: None,
         replace: false,
         options: CertificateOptions::default(),

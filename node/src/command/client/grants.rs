@@ -1,14 +1,15 @@
 //! `client list`, `show`, `grant`, `revoke` and `quota`: what each client may use, and how much of it.
 
-use keyraft::operations::{Records, quotas_of, roles_by_client};
+use keyraft::operations::{Records, Roles, quotas_of, roles_by_client};
 use keyraft_core::domain::{
-    ClientRecord, ClientRole, ManagementChange, PartitionId, Principal, QuotaUsage, Resource, UNLIMITED,
+    ClientRecord, ClientRole, GrantScope, ManagementChange, PartitionChange, PartitionId, Principal, QuotaUsage, Resource, UNLIMITED,
 };
 use keyraft_protocol::{ClientRow, OwnList, OwnListRequest, PartitionRow, QuotaRow};
 
 use super::enrollment::DetailFields;
+use super::scope::Allow;
 use crate::command::own_lists::{self, Listed};
-use crate::command::partition::{Roles, roles_json, roles_text};
+use crate::command::partition::{roles_json, roles_text, scopes_json};
 use crate::command::prelude::*;
 use crate::output::name_value_table;
 
@@ -52,9 +53,16 @@ pub(crate) async fn set_role(
     who: &Principal,
     partition: &Name,
     role: Option<ClientRole>,
+    allow: &Allow,
 ) -> Result<CommandOutput> {
     let before = client.partition_rows().await?;
-    client.set_role(who, partition, role).await?;
+    match role.filter(|_| allow.is_given()) {
+        Some(role) => {
+            let change = PartitionChange::GrantScope(who.clone(), role, allow.scope(role)?);
+            client.objects()?.change_partition(partition, change).await?;
+        }
+        None => client.set_role(who, partition, role).await?,
+    }
     Ok(changed_grants(who, partition, &before, &client.partition_rows().await?))
 }
 
@@ -164,14 +172,16 @@ fn show_client(
     CommandOutput::new(name_value_table(lines), json)
 }
 
-fn initial_role() -> (String, ClientRole) {
-    (PartitionId::DEFAULT_NAME.into(), ClientRole::Officer)
+fn initial_role() -> (String, ClientRole, Option<GrantScope>) {
+    (PartitionId::DEFAULT_NAME.into(), ClientRole::Officer, None)
 }
 
 fields! {
     struct Grants(client: &Principal, roles: &Roles) {
         client: String = client.to_string(),
         grants: BTreeMap<String, String> = roles_json(roles),
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        allow: BTreeMap<String, Vec<String>> = scopes_json(roles),
     }
     struct Oldest { oldest_grant: Option<Name> }
     struct OwnQuotas { quotas: QuotaFields }
@@ -182,6 +192,8 @@ fields! {
         login: String = row.map_or("pin".into(), |row| row.login.to_string()),
         host_config: Option<Name> = row.and_then(|row| row.host_config.clone()),
         grants: Option<BTreeMap<String, String>> = roles.map(roles_json),
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        allow: BTreeMap<String, Vec<String>> = roles.map(scopes_json).unwrap_or_default(),
         #[serde(flatten)] details: DetailFields = DetailFields::new(details.map(|it| &it.details)),
         added_by: Option<String> = details.and_then(|it| it.origin.added_by.as_ref()).map(Principal::to_string),
         machine: Option<String> = details.and_then(|it| it.origin.machine).map(|member| member.to_string()),

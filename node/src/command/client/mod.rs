@@ -11,6 +11,7 @@
 pub(crate) mod enrollment; // `client add` and `client renew`
 pub(crate) mod files; // the requests, certificates and keys of clients
 mod grants; // the roles and the quotas of clients
+mod scope; // `--allow`
 
 use super::prelude::*;
 use crate::encoding::authority_pem_with;
@@ -50,7 +51,7 @@ pub enum ClientCommand {
         #[command(flatten)]
         options: CertificateOptions,
     },
-    /// Give a client a role in a partition, or change that role. The client keeps its roles in other partitions
+    /// Give a client a role in a partition, or change that role or what it allows. The client keeps its roles in other partitions
     Grant {
         /// Name of an application, or user:NAME or uid:N for a user of the members' sockets
         #[arg(value_parser = values::client)]
@@ -61,6 +62,8 @@ pub enum ClientCommand {
         /// A user uses keys. An officer also creates, changes and deletes them
         #[arg(long, value_name = "user|officer", value_parser = values::parse_role)]
         role: ClientRole,
+        #[command(flatten)]
+        allow: scope::Allow,
     },
     /// End a client's role in a partition, also for its open sessions
     Revoke {
@@ -159,6 +162,7 @@ impl Action for ClientCommand {
         "client show web",
         "client config",
         "client grant user:root --partition ca --role officer",
+        "client grant shop --partition orders --role user --allow ring:cards=encrypt --allow values:shop/=read",
         "client revoke web --partition default",
         "client set web --login certificate",
         "client set db --keys readable",
@@ -206,10 +210,10 @@ impl Action for ClientCommand {
                 folder.enroll(client, EnrollmentPurpose::Renew { overlap_seconds: *overlap }).await
             }
             Self::Quota(quota) => quota.run(client, global).await,
-            Self::Grant { client: who, partition, role } => {
-                set_role(client, who, partition, Some(*role)).await
+            Self::Grant { client: who, partition, role, allow } => {
+                set_role(client, who, partition, Some(*role), allow).await
             }
-            Self::Revoke { client: who, partition } => set_role(client, who, partition, None).await,
+            Self::Revoke { client: who, partition } => set_role(client, who, partition, None, &scope::Allow::default()).await,
             Self::Set { name, revoke_old_keys: true, .. } => {
                 client.manage(ManagementChange::RevokeOldKeys(name.clone())).await?;
                 Ok(CommandOutput::done(format!("members accept only the newest folder of the client {name}")))

@@ -10,7 +10,7 @@ use crate::command::prelude::*;
 use crate::declared::file::{ClientTable, GrantTable, KeyPath};
 use keyraft_core::domain::machine_client::has_machine_name;
 use keyraft_core::domain::{
-    ClientChange, ClientRole, Feature, Fingerprint, KeyDefaults, LoginMethod, ManagementChange, NewClient,
+    ClientChange, ClientRole, Feature, Fingerprint, GrantScope, KeyDefaults, LoginMethod, ManagementChange, NewClient,
     PartitionChange, Principal, Resource,
 };
 use keyraft_protocol::{ClientRow, EnrollmentPurpose};
@@ -32,6 +32,7 @@ impl Planner<'_> {
             let who =
                 who.ok_or_else(|| at.invalid("use 1 to 64 characters of a-z, 0-9 and '-', or uid:N"))?;
             let grants = self.parse_grants(&at, table.grants.as_deref().unwrap_or_default())?;
+            self.parse_scopes(&at, &who, table.grants.as_deref().unwrap_or_default(), &grants)?;
             let quotas = parse_quotas(&at.join("quotas"), &table.quotas, &Resource::ALL)?;
             if let Some(name) = who.application() {
                 let client = self.parse_application(&at, name, table)?;
@@ -60,7 +61,7 @@ impl Planner<'_> {
 
     fn parse_grants(&mut self, at: &KeyPath, tables: &[GrantTable]) -> Planned<Grants> {
         let mut grants = Grants::new();
-        for (index, GrantTable { partition, role }) in tables.iter().enumerate() {
+        for (index, GrantTable { partition, role, .. }) in tables.iter().enumerate() {
             let at = at.join("grants").join(index);
             let is_declared =
                 self.file.partitions.contains_key(partition) || *partition == default_partition();
@@ -135,7 +136,8 @@ impl Planner<'_> {
             client.login.unwrap_or(if table.kmip { LoginMethod::Certificate } else { LoginMethod::Pin });
         let keys =
             client.keys.unwrap_or(if table.kmip { KeyDefaults::Readable } else { KeyDefaults::Protected });
-        let mut detail = format!("{role} of {partition}, login {login}, keys {keys}");
+        let scope = self.allowed.get(&partition).cloned().flatten();
+        let mut detail = format!("{role} of {partition}{}, login {login}, keys {keys}", GrantScope::clause(scope.as_ref()));
         detail.extend(table.host_config.iter().map(|config| format!(", host_config {config}")));
         let new = NewClient {
             partition: Some(partition.clone()),
@@ -143,7 +145,7 @@ impl Planner<'_> {
             host_config: table.host_config.clone(),
             login,
             keys,
-            scope: None,
+            scope,
         };
         self.check_not_revoked(client)?;
         let request = match &client.own_key {
@@ -177,12 +179,12 @@ impl Planner<'_> {
         {
             // The group accepts the same client with the same key again.
             let new = NewClient {
+                scope: self.group.scope_of(&who, &partition).cloned(),
                 partition: Some(partition),
                 role,
                 host_config: row.host_config.clone(),
                 login: row.login,
                 keys,
-                scope: None,
             };
             let request = Request::AddClient { name: name.clone(), new, is_for_kmip: client.table.kmip };
             self.add(Verb::Change.of("client", name, "complete its folder"), request);
@@ -246,9 +248,12 @@ impl Planner<'_> {
         self.manage(change, ManagementChange::BindClient { client: row.name.clone(), host_config });
     }
 
-    /// The new grants, and the roles that rise.
+    /// The new grants, the roles that rise, and the scopes that gain anything.
     fn give_grants(&mut self, who: &Principal, held: &[(Name, ClientRole)], declared: &[(Name, ClientRole)]) {
         for (partition, role) in declared {
+            if self.widen_scope(who, (partition, *role), role_in(held, partition).is_some()) {
+                continue;
+            }
             let change = match role_in(held, partition) {
                 Some(old) if old >= *role => continue,
                 Some(old) => {
@@ -260,11 +265,12 @@ impl Planner<'_> {
         }
     }
 
-    /// The grants that end, and the roles that fall.
+    /// The grants that end, the roles that fall, and the scopes that only lose.
     fn end_grants(&mut self, who: &Principal, declared: &[(Name, ClientRole)]) {
         let (name, mut held) = (short_name(who), self.group.grants_of(who));
         for (partition, old) in &held {
-            if let Some(role) = role_in(declared, partition).filter(|role| role < old) {
+            let Some(role) = role_in(declared, partition) else { continue };
+            if !self.narrow_scope(who, (partition, role.min(*old))) && role < *old {
                 let change = Verb::Change.of("grant", name, format!("{old} -> {role} of {partition}"));
                 self.change_partition(change, partition, PartitionChange::Grant(who.clone(), role));
             }

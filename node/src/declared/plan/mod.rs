@@ -4,6 +4,7 @@
 mod clients; // clients and their grants
 mod keys; // keys and key rings
 mod partitions; // partitions, their PINs, and all quotas
+mod scopes; // what grants name
 mod settings; // options and host configurations
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,7 @@ use crate::command::key::creation::traits::KeyTraits;
 use crate::command::key_ring::RingName;
 use crate::exit::Exit;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{
+use keyraft_core::domain::{GrantScope, 
     ClientChange, ClientRole, GroupOption, KeyAlgorithm, KeyDefaults, LoginMethod, ManagementChange,
     ManagementChange as M, Name, NewClient, Options, PartitionChange as P, Principal, Role,
 };
@@ -65,6 +66,8 @@ pub(super) struct Step {
     is_requested_early: bool,
     /// True if the later steps of its client wait for it.
     precedes_grants: bool,
+    /// True for a grant that allows nothing new.
+    narrows_scope: bool,
     /// For a grant that gives an application a further partition.
     pub holders: Option<HolderCheck>,
 }
@@ -165,6 +168,8 @@ struct Planner<'a> {
     plan: Plan,
     /// The steps that need `--prune`.
     prunable: Vec<Step>,
+    /// The scopes that the file states for the client that is being planned, by partition.
+    allowed: BTreeMap<Name, Option<GrantScope>>,
 }
 
 /// Compares a file with a group.
@@ -176,6 +181,7 @@ pub fn plan(file: &Declared, group: &Present, context: &Context) -> Planned<Plan
         options: group.settings.options,
         plan: Plan::default(),
         prunable: Vec::new(),
+        allowed: BTreeMap::new(),
     };
     planner.set_options()?;
     // The number of host configurations is limited, so those that no client has to leave first make room.
@@ -204,6 +210,7 @@ impl Planner<'_> {
             request,
             is_requested_early: false,
             precedes_grants: false,
+            narrows_scope: false,
             holders: None,
         });
     }
@@ -286,6 +293,7 @@ impl Step {
             Request::Manage(M::Partition(_, P::Grant(_, ClientRole::User))) => {
                 self.change.action == Verb::Change
             }
+            Request::Manage(M::Partition(_, P::GrantScope(..))) => self.narrows_scope,
             Request::Manage(change) => matches!(
                 change,
                 M::Partition(_, P::Revoke(_))
@@ -305,7 +313,7 @@ impl Step {
 
     fn client(&self) -> Option<Principal> {
         match &self.request {
-            Request::Manage(M::Partition(_, P::Grant(who, _) | P::Revoke(who)))
+            Request::Manage(M::Partition(_, P::Grant(who, _) | P::GrantScope(who, ..) | P::Revoke(who)))
             | Request::Manage(M::SetQuotas { client: Some(who), .. } | M::ResetQuotas(Some(who))) => {
                 Some(who.clone())
             }
