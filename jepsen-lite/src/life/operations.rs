@@ -115,6 +115,7 @@ operations! {
             let role = if s.word(3) == "user" { ClientRole::User } else { ClientRole::Officer };
             life.set_role(s.machine(0), s.word(1), s.word(2), Some(role))
         };
+        3 "scope" [Running, Partition, Below(3)] |life, s| life.set_scope(s.machine(0), s.word(1), s.number(2) as usize);
         2 "revoke" [Running, CLIENT, Partition] |life, s| life.set_role(s.machine(0), s.word(1), s.word(2), None);
         2 "set-pin" [Running, Partition, Below(3)] |life, s| life.set_pin(s.machine(0), s.word(1), s.number(2));
         1 "user-creates" [Running, Partition, Pin, Serial]

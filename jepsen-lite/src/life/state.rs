@@ -11,6 +11,9 @@ pub const DEFAULT: &str = PartitionId::DEFAULT_NAME;
 /// The labels of the key ring's versions begin with this and a slash.
 pub const RING: &str = "key-ring/life";
 
+/// Each allows less than the one before it.
+pub const SCOPES: [&str; 3] = ["all", "ring:life=encrypt,decrypt", "ring:life=encrypt"];
+
 /// Where commands find a key, or what was put.
 #[derive(Clone, Debug, Display, PartialEq, Eq, PartialOrd, Ord)]
 #[display("{partition}/{label}")]
@@ -54,6 +57,8 @@ pub enum Client {
 pub struct Partition {
     pub keeps_deleted: bool,
     pub roles: BTreeMap<Client, ClientRole>,
+    /// The position of the application's scope in [`SCOPES`].
+    pub scope: usize,
     /// The number of its user PIN.
     pub pin: Option<u32>,
     /// Its quota of objects.
@@ -151,6 +156,8 @@ pub enum Change {
     /// Suspends the third approver, or resumes it.
     SuspendApprover(bool),
     SetRole(String, Client, Option<ClientRole>),
+    /// Makes the application a user with one of [`SCOPES`].
+    SetScope(String, usize),
     /// By [`Client::User`], who logs in with this PIN.
     AsUser {
         partition: String,
@@ -477,13 +484,20 @@ impl State {
                 self.is_application_suspended = false;
                 for partition in self.partitions.values_mut() {
                     partition.roles.remove(&Client::Application);
+                    partition.scope = 0;
                 }
             }
             Change::SetRole(name, client, role) => {
                 require(*client == Client::User || self.has_application)?;
-                let roles = &mut self.partitions.get_mut(name)?.roles;
+                let Partition { roles, scope, .. } = self.partitions.get_mut(name)?;
                 require(roles.remove(client).or(*role).is_some())?;
                 roles.extend(role.map(|role| (*client, role)));
+                *scope *= usize::from(roles.contains_key(&Client::Application));
+            }
+            Change::SetScope(name, scope) => {
+                let partition = self.partitions.get_mut(name).filter(|_| self.has_application)?;
+                partition.roles.insert(Client::Application, ClientRole::User);
+                partition.scope = *scope;
             }
             Change::AsUser { partition, pin, change } => {
                 let is_use = matches!(
@@ -564,6 +578,10 @@ impl State {
                 if self.partitions.get(name).is_some_and(|it| it.roles.get(client) < role.as_ref()) =>
             {
                 name
+            }
+            Change::SetScope(name, scope) => {
+                let holds = |it: &Partition| it.roles.contains_key(&Client::Application) && it.scope <= *scope;
+                return self.is_guarded(name) && !self.partitions.get(name).is_none_or(holds);
             }
             Change::AddApplication => DEFAULT,
             Change::ResumeApplication => {

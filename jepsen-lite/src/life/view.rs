@@ -2,7 +2,7 @@
 
 use super::approvers::Approvers;
 use super::contents::{Content, Lifetime};
-use super::state::{Client, Key, Partition, Permissions, Place, State, predictable, version_in};
+use super::state::{SCOPES, Client, Key, Partition, Permissions, Place, State, predictable, version_in};
 use crate::observations::{BLOCK, encrypt};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, UnboundCipherKey};
 use cryptoki_sys::{CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED, CKR_USER_NOT_LOGGED_IN};
@@ -202,12 +202,14 @@ async fn read_partition(
         protected: false,
         permits: Permissions::default(),
     });
+    let scope = row.scopes.iter().find(|(who, _)| is_application(who)).map(|(_, scope)| scope.to_string());
     let granted = row.grants.iter().filter(|(who, _)| is_application(who));
     let roles =
         granted.map(|(_, role)| (Client::Application, *role)).chain(role.map(|role| (Client::User, role)));
     let partition = Partition {
         keeps_deleted: row.keep_deleted_seconds > 0,
         roles: roles.collect(),
+        scope: scope.map_or(0, |scope| SCOPES.iter().position(|it| *it == scope).unwrap_or(SCOPES.len())),
         pin: row.user_pin.then_some(0),
         objects_max: row.quotas.get(&Resource::Objects).copied(),
         leases: BTreeSet::new(),

@@ -5,7 +5,7 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::codec;
 use keyraft_core::domain::{
     AttributeType, BackupPoint, CertificateUse, Certification, ClientCertificate, ClientChange,
-    ClientDetails, ClientRole, CloneRecipients, CloningKey, Fingerprint, GroupId, KeyAlgorithm, KeyDefaults,
+    ClientDetails, ClientRole, CloneRecipients, CloningKey, Fingerprint, GrantScope, GroupId, KeyAlgorithm, KeyDefaults,
     KeyFingerprint, KeyLock, LogIndex, LoginMethod, ManagementChange, Mechanism, Name, NewClient,
     NoFingerprint, ObjectClass, ObjectId, PartitionChange, PartitionId, PartitionSettings, Principal,
     QuotaUsage, RecordedScope, RecoveryCopy, Resource, Role, Unlocked,
@@ -40,6 +40,10 @@ fn backup_point() -> BackupPoint {
 fn certificate() -> ClientCertificate {
     let (key_type, used_by) = (KeyAlgorithm::Ed25519, CertificateUse::Kmip);
     ClientCertificate { tls: TLS, key_type, subject: vec![0x30, 0], expires: TIME, used_by }
+}
+
+fn scope() -> Option<GrantScope> {
+    GrantScope::parse(&["key:a=sign,verify", "ring:r=encrypt", "values:v/=read"]).expect("is valid")
 }
 
 fn new_client() -> NewClient {
@@ -85,6 +89,10 @@ fn management_changes() -> impl Iterator<Item = ManagementChange> {
         .chain([None, Some(Principal::of_user(33))].map(ManagementChange::ResumeClients))
         .chain([ManagementChange::SuspendOperator(name()), ManagementChange::ResumeOperator(name())])
         .chain([ManagementChange::SetMachine(name(), Some(keyraft_core::domain::MemberId(2)))])
+        .chain([
+            ManagementChange::Partition(name(), PartitionChange::GrantScope(client(), ClientRole::User, scope())),
+            ManagementChange::Client(name(), ClientChange::Add(certificate(), NewClient { scope: scope(), ..new_client() })),
+        ])
 }
 
 pub fn issuer() -> keyraft_core::domain::KeyIssuer {
@@ -190,6 +198,7 @@ pub fn answers() -> Vec<Answer> {
         oldest_grant_of: vec![client()],
         scopes: [].into(),
     };
+    let scoped = PartitionRow { scopes: scope().into_iter().map(|it| (client(), it)).collect(), ..row.clone() };
     let granted = GrantedPartition { id: CA, name: name(), role: ClientRole::User, token: Some(slot_info()) };
     let deleted = DeletedObject {
         object: OBJECT,
@@ -219,7 +228,7 @@ pub fn answers() -> Vec<Answer> {
     };
     let mut record = keyraft_core::domain::ClientRecord::from(details.clone());
     record.origin.issuers.insert(TLS, issuer());
-    let mut answers = vec![Answer::Partitions(vec![row]), Answer::ClientDetails([(name(), details)].into())];
+    let mut answers = vec![Answer::Partitions(vec![row]), Answer::Partitions(vec![scoped]), Answer::ClientDetails([(name(), details)].into())];
     answers.push(Answer::ClientRecords([(name(), record)].into()));
     let class = keyraft_core::domain::ObjectClass::SecretKey;
     let key =

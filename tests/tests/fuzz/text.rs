@@ -2,7 +2,7 @@
 
 use crate::run::fuzz;
 use keyraft_client::objects::ecdsa;
-use keyraft_core::domain::{Curve, KeyAlgorithm, Release};
+use keyraft_core::domain::{Curve, GrantScope, KeyAlgorithm, Release};
 use keyraft_node::config::{Config, example};
 use keyraft_node::declared::file::Source;
 use keyraft_node::declared::plan::{Context, plan};
@@ -24,6 +24,17 @@ fn keyraft_toml() {
     let example = example().replace("a.example.net", "127.0.0.1");
     fuzz(vec![example.into_bytes(), complete.into()], |bytes| {
         Config::parse(Path::new("/etc/keyraft/keyraft.toml"), &text(bytes)).is_ok()
+    });
+}
+
+#[test]
+fn entries_of_a_grant() {
+    fuzz(vec![b"key:a=sign,verify ring:r=encrypt values:v/=read".to_vec(), b"all".to_vec()], |bytes| {
+        let parsed = GrantScope::parse(&Vec::from_iter(text(bytes).split(' ')));
+        if let Ok(Some(scope)) = &parsed {
+            assert_eq!(GrantScope::parse(&scope.entries()), parsed);
+        }
+        parsed.is_ok()
     });
 }
 

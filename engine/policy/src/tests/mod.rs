@@ -3,6 +3,7 @@
 mod callers;
 mod key_owner;
 mod key_uses;
+mod scopes;
 
 use crate::{Action, Caller, Facts, Permit, Refusal, authorize};
 use cryptoki_sys::{CKF_SIGN, CKM_ECDSA, CKR_USER_NOT_LOGGED_IN};

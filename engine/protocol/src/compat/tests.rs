@@ -185,3 +185,29 @@ fn released_peer_gets_a_change_without_its_id() {
         );
     }
 }
+
+#[test]
+fn released_peer_gets_no_grant_without_its_scope() {
+    use keyraft_core::domain::{ClientRole, GrantScope};
+    let (who, scope) = (Principal::of_user(5), GrantScope::parse(&["key:a=sign"]).expect("is valid"));
+    for scope in [None, scope] {
+        let row = PartitionRow {
+            id: PartitionId::DEFAULT,
+            name: "default".parse().expect("is a name"),
+            label: "keys".into(),
+            serial: "1".into(),
+            user_pin: true,
+            so_pin: false,
+            usage: Default::default(),
+            quotas: [].into(),
+            keep_deleted_seconds: 0,
+            deleted: 0,
+            grants: vec![(who.clone(), ClientRole::User)],
+            oldest_grant_of: Vec::new(),
+            scopes: scope.iter().map(|scope| (who.clone(), scope.clone())).collect(),
+        };
+        assert_eq!(decode::<PartitionRow>(&bytes(&row)), row);
+        let sent = RELEASED.write_response(Response::Client(Answer::Partitions(vec![row])));
+        assert_eq!(matches!(sent, Response::Failed(_)), scope.is_some());
+    }
+}

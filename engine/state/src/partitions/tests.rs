@@ -187,3 +187,65 @@ fn a_moved_object_no_longer_counts_against_its_creator() {
         );
     }
 }
+
+fn scope(entries: &str) -> PartitionChange {
+    let scope = keyraft_core::domain::GrantScope::parse(&Vec::from_iter(entries.split(' ')));
+    PartitionChange::GrantScope(web(), Officer, scope.expect("is valid"))
+}
+
+#[test]
+fn scope_stays_until_it_is_replaced_or_its_grant_ends() {
+    let (state, outside) = (&mut group(), Err(PartitionRejection::OutsideScope(web()).into()));
+    manage(state, "ca", scope("key:a=sign")).expect("is granted");
+    for role in [User, Officer] {
+        manage(state, "ca", Grant(web(), role)).expect("is granted");
+    }
+    assert_eq!(by_web(state, CA, create(2)), outside);
+    assert_eq!(by_web(state, DEFAULT, create(2)), Ok(()));
+    manage(state, "ca", scope("key:a=manage")).expect("is granted");
+    assert_eq!(by_web(state, CA, ObjectChange::Lease(LeaseChange::Grant(ValueLeaseId(9), 5000))), outside);
+
+    let ends: [fn(&mut State); 3] = [
+        |state| manage(state, "ca", Revoke(web())).expect("is revoked"),
+        |state| manage(state, "ca", Delete).expect("is deleted"),
+        |state| drop(apply(state, Command::RemoveClient { name: name("web") })),
+    ];
+    for end in ends {
+        let mut ended = state.clone();
+        end(&mut ended);
+        assert_eq!(ended.scopes, Default::default());
+    }
+}
+
+#[test]
+fn narrowing_is_a_revocation_and_reading_more_values_is_a_new_access() {
+    let state = &mut group();
+    for (entries, narrows, reads_more) in [
+        ("all", false, false),
+        ("values:a/=read,write", true, false),
+        ("values:a/=read,write", false, false),
+        ("values:a/=read,write key:k=sign", false, false),
+        ("values:=read values:a/=write", true, true),
+        ("values:a/b=read values:a/=write", true, false),
+        ("all", false, true),
+    ] {
+        let (author, lease) = (Author { who: web(), partition: DEFAULT }, ValueLeaseId(9));
+        let mut next = state.clone();
+        by_web(&mut next, DEFAULT, ObjectChange::Lease(LeaseChange::Grant(lease, 5000))).expect("is granted");
+        let before = next.applied();
+        manage(&mut next, "default", scope(entries)).expect("is granted");
+        assert_eq!([next.last_revocation() > before, !next.may_end_lease(&author, lease)], [narrows; 2], "{entries}");
+        assert_eq!(next.access_since(&web(), DEFAULT) > before, reads_more, "{entries}");
+        manage(state, "default", scope(entries)).expect("is granted");
+    }
+}
+
+#[test]
+fn scopes_of_a_group_fit_into_one_answer() {
+    let state = &mut group();
+    let entries = Vec::from_iter((0..keyraft_core::limits::SCOPE_ENTRIES_MAX).map(|at| format!("key:{at:0256}=sign")));
+    let large = keyraft_core::domain::GrantScope::parse(&entries).expect("is valid");
+    let mut grant = |uid| state.grant_scope(LogIndex(99), Principal::of_user(uid), (CA, User), large.clone());
+    assert_eq!((0..99).take_while(|uid| grant(*uid).is_ok()).count(), 62);
+    assert_eq!((grant(0), state.role_in(&Principal::of_user(62), CA)), (Ok(()), None));
+}

@@ -13,6 +13,7 @@ mod management; // host configurations, operators and `settings push`
 mod partition_table; // every request against every role
 mod protected_names; // no other key takes the name of a protected one
 mod restrictions; // `key restrict`
+mod scopes; // grants that name keys, rings and values
 mod secrets; // no plaintext keys
 mod stolen_operators; // suspensions, and keys that only their operators hold
 mod store_attacks; // altered and rolled back stores

@@ -43,6 +43,8 @@ pub enum Guard {
     Role,
     /// An operator or a client of another partition.
     Limit,
+    /// An officer whose grant allows everything with other keys and values.
+    Scope,
     Lock,
 }
 
@@ -85,7 +87,7 @@ impl Attempt {
             Guard::Protection => is_change,
             Guard::Rule => is_operator && (self.effect, self.kind) != (TakeName, Key),
             Guard::Role => is_operator || is_change,
-            Guard::Limit => true,
+            Guard::Limit | Guard::Scope => true,
             Guard::Lock => (self.effect, self.kind) == (Reveal, Key),
         };
         self.is_possible && stops == self.exceptions.contains(&guard)
@@ -175,7 +177,9 @@ fn commands() -> Vec<Attempt> {
         by(Widen, Key, "PartitionChange::Grant", "client grant STRANGER --partition p --role user")
             .except(UNPROTECTED),
     ];
+    let scoped = "client grant STRANGER --partition p --role user --allow key:NAME=encrypt";
     let all = [Key, Value, KmipSecret].into_iter().flat_map(of_every_kind);
+    let all = all.chain([by(Widen, Key, "PartitionChange::GrantScope", scoped).except(UNPROTECTED)]);
     let in_front = by(
         TakeName,
         KmipSecret,
