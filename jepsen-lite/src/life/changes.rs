@@ -4,7 +4,7 @@ use super::model::Outcome;
 use super::operator::{Check, Checked, Life};
 use super::revocations::is_made_but_not_final;
 use super::site::block_on;
-use super::state::{SCOPES, Change, Client, Key, Permissions, Place, State};
+use super::state::{Change, Client, Key, Permissions, Place, SCOPES, State};
 use super::step::Step;
 use super::view::{Values, pin};
 use crate::observations::{BLOCK, encrypt};

@@ -580,7 +580,8 @@ impl State {
                 name
             }
             Change::SetScope(name, scope) => {
-                let holds = |it: &Partition| it.roles.contains_key(&Client::Application) && it.scope <= *scope;
+                let holds =
+                    |it: &Partition| it.roles.contains_key(&Client::Application) && it.scope <= *scope;
                 return self.is_guarded(name) && !self.partitions.get(name).is_none_or(holds);
             }
             Change::AddApplication => DEFAULT,

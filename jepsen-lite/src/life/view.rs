@@ -2,7 +2,7 @@
 
 use super::approvers::Approvers;
 use super::contents::{Content, Lifetime};
-use super::state::{SCOPES, Client, Key, Partition, Permissions, Place, State, predictable, version_in};
+use super::state::{Client, Key, Partition, Permissions, Place, SCOPES, State, predictable, version_in};
 use crate::observations::{BLOCK, encrypt};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, UnboundCipherKey};
 use cryptoki_sys::{CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED, CKR_USER_NOT_LOGGED_IN};

@@ -248,11 +248,17 @@ pub(crate) fn format_keep_deleted(seconds: u64) -> String {
 }
 
 fn roles_in(row: &PartitionRow) -> Roles {
-    row.grants.iter().map(|(client, role)| (client.to_string(), *role, row.scopes.get(client).cloned())).collect()
+    row.grants
+        .iter()
+        .map(|(client, role)| (client.to_string(), *role, row.scopes.get(client).cloned()))
+        .collect()
 }
 
 pub(crate) fn roles_text(roles: &Roles) -> String {
-    let parts: Vec<_> = roles.iter().map(|(name, role, scope)| format!("{name} ({role}{})", GrantScope::clause(scope.as_ref()))).collect();
+    let parts: Vec<_> = roles
+        .iter()
+        .map(|(name, role, scope)| format!("{name} ({role}{})", GrantScope::clause(scope.as_ref())))
+        .collect();
     if parts.is_empty() { "none".into() } else { parts.join(", ") }
 }
 

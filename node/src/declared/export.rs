@@ -6,9 +6,9 @@ use super::present::{Partition, Present, ring_of};
 use crate::command::key::lookup::label_of;
 use crate::command::partition::format_keep_deleted;
 use crate::command::prelude::*;
-use keyraft_core::domain::{GrantScope, 
-    AttributeType as A, CertificateUse, HostConfig, KeyAlgorithm, KeyFingerprint, OPTIONS, OptionValue,
-    Principal, RING_ID_PREFIX, Resource, Server, UNLIMITED, has_usage,
+use keyraft_core::domain::{
+    AttributeType as A, CertificateUse, GrantScope, HostConfig, KeyAlgorithm, KeyFingerprint, OPTIONS,
+    OptionValue, Principal, RING_ID_PREFIX, Resource, Server, UNLIMITED, has_usage,
 };
 use keyraft_protocol::GroupSettings;
 
@@ -182,10 +182,11 @@ fn key(row: &ObjectRow) -> Option<(String, KeyTable)> {
 fn client(group: &Present, who: &Principal) -> Option<ClientTable> {
     let row = who.application().and_then(|name| group.clients.get(&name));
     let details = row.and_then(|row| group.records.get(&row.name)).map(|record| &record.details);
-    let grants = group
-        .grants_of(who)
-        .into_iter()
-        .map(|(partition, role)| GrantTable { allow: group.scope_of(who, &partition).map(GrantScope::entries), partition, role: role.to_string() });
+    let grants = group.grants_of(who).into_iter().map(|(partition, role)| GrantTable {
+        allow: group.scope_of(who, &partition).map(GrantScope::entries),
+        partition,
+        role: role.to_string(),
+    });
     let table = ClientTable {
         kmip: details
             .and_then(|it| it.certificate.as_ref())

@@ -6,9 +6,10 @@ use crate::command::key::creation::traits::parse_id;
 use crate::command::key::show::fetch_fingerprints;
 use crate::command::prelude::*;
 use keyraft::operations::Records;
-use keyraft_core::domain::{GrantScope, 
-    ApprovalRules, AttributeType as A, AttributeValue as V, ClientRole, Feature, KeyFingerprint, ObjectClass,
-    OperatorRole, Principal, RING_ID_PREFIX, Resource, Retired, RingVersion, RuleScope, machine_client,
+use keyraft_core::domain::{
+    ApprovalRules, AttributeType as A, AttributeValue as V, ClientRole, Feature, GrantScope, KeyFingerprint,
+    ObjectClass, OperatorRole, Principal, RING_ID_PREFIX, Resource, Retired, RingVersion, RuleScope,
+    machine_client,
 };
 use keyraft_protocol::{ClientRow, GroupSettings, PartitionRow, QuotaRow, RecordedUses};
 use std::collections::BTreeSet;

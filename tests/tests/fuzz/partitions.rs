@@ -5,10 +5,10 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::codec;
 use keyraft_core::domain::{
     AttributeType, BackupPoint, CertificateUse, Certification, ClientCertificate, ClientChange,
-    ClientDetails, ClientRole, CloneRecipients, CloningKey, Fingerprint, GrantScope, GroupId, KeyAlgorithm, KeyDefaults,
-    KeyFingerprint, KeyLock, LogIndex, LoginMethod, ManagementChange, Mechanism, Name, NewClient,
-    NoFingerprint, ObjectClass, ObjectId, PartitionChange, PartitionId, PartitionSettings, Principal,
-    QuotaUsage, RecordedScope, RecoveryCopy, Resource, Role, Unlocked,
+    ClientDetails, ClientRole, CloneRecipients, CloningKey, Fingerprint, GrantScope, GroupId, KeyAlgorithm,
+    KeyDefaults, KeyFingerprint, KeyLock, LogIndex, LoginMethod, ManagementChange, Mechanism, Name,
+    NewClient, NoFingerprint, ObjectClass, ObjectId, PartitionChange, PartitionId, PartitionSettings,
+    Principal, QuotaUsage, RecordedScope, RecoveryCopy, Resource, Role, Unlocked,
 };
 use keyraft_protocol::{
     Answer, BackupAnswer, BackupId, BackupRequest, BackupStatus, BackupSummary, Batch, BatchPart, CallTarget,
@@ -90,8 +90,14 @@ fn management_changes() -> impl Iterator<Item = ManagementChange> {
         .chain([ManagementChange::SuspendOperator(name()), ManagementChange::ResumeOperator(name())])
         .chain([ManagementChange::SetMachine(name(), Some(keyraft_core::domain::MemberId(2)))])
         .chain([
-            ManagementChange::Partition(name(), PartitionChange::GrantScope(client(), ClientRole::User, scope())),
-            ManagementChange::Client(name(), ClientChange::Add(certificate(), NewClient { scope: scope(), ..new_client() })),
+            ManagementChange::Partition(
+                name(),
+                PartitionChange::GrantScope(client(), ClientRole::User, scope()),
+            ),
+            ManagementChange::Client(
+                name(),
+                ClientChange::Add(certificate(), NewClient { scope: scope(), ..new_client() }),
+            ),
         ])
 }
 
@@ -198,7 +204,8 @@ pub fn answers() -> Vec<Answer> {
         oldest_grant_of: vec![client()],
         scopes: [].into(),
     };
-    let scoped = PartitionRow { scopes: scope().into_iter().map(|it| (client(), it)).collect(), ..row.clone() };
+    let scoped =
+        PartitionRow { scopes: scope().into_iter().map(|it| (client(), it)).collect(), ..row.clone() };
     let granted = GrantedPartition { id: CA, name: name(), role: ClientRole::User, token: Some(slot_info()) };
     let deleted = DeletedObject {
         object: OBJECT,
@@ -228,7 +235,11 @@ pub fn answers() -> Vec<Answer> {
     };
     let mut record = keyraft_core::domain::ClientRecord::from(details.clone());
     record.origin.issuers.insert(TLS, issuer());
-    let mut answers = vec![Answer::Partitions(vec![row]), Answer::Partitions(vec![scoped]), Answer::ClientDetails([(name(), details)].into())];
+    let mut answers = vec![
+        Answer::Partitions(vec![row]),
+        Answer::Partitions(vec![scoped]),
+        Answer::ClientDetails([(name(), details)].into()),
+    ];
     answers.push(Answer::ClientRecords([(name(), record)].into()));
     let class = keyraft_core::domain::ObjectClass::SecretKey;
     let key =

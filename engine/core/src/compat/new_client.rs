@@ -53,7 +53,8 @@ mod tests {
         let (role, login, keys) = (ClientRole::Officer, LoginMethod::Pin, KeyDefaults::Readable);
         let whole = NewClient { partition: None, role, host_config: None, login, keys, scope: None };
         let released = encode(&(None::<Name>, role, None::<Name>, login, keys)).expect("encodes");
-        let scoped = NewClient { scope: GrantScope::parse(&["ring:r=decrypt"]).expect("is valid"), ..whole.clone() };
+        let scoped =
+            NewClient { scope: GrantScope::parse(&["ring:r=decrypt"]).expect("is valid"), ..whole.clone() };
         let longer = [&released[..released.len() - 1], &[2, 1, 1, 1, 1, b'r', 1, 1]].concat();
         for (new, bytes, feature) in [(whole, released, Feature::Base), (scoped, longer, Feature::Scopes)] {
             assert_eq!((encode(&new).as_ref(), new.feature()), (Ok(&bytes), feature));

@@ -226,6 +226,8 @@ pub const CLIENT_SUBJECT_MAX_BYTES: usize = 1024;
 pub const GRANTED_USERS_MAX: usize = 4096;
 /// The keys, rings and prefixes that one grant names.
 pub const SCOPE_ENTRIES_MAX: usize = 64;
+/// Its entries as a text, with a name and all operations in each, bytes.
+pub const SCOPE_TEXT_MAX_BYTES: usize = SCOPE_ENTRIES_MAX * (VALUE_NAME_MAX_BYTES + 80);
 /// The scopes of all grants together, bytes. They are listed in one answer.
 pub const SCOPES_MAX_BYTES: usize = 1024 * 1024;
 /// Objects that one change moves, protects or purges.

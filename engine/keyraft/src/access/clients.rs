@@ -92,7 +92,8 @@ impl Admin {
             )));
         }
         let granted = group.partitions_of(&name).await?;
-        NewClient::certify(group, &name, &granted, &Certification::ReplaceClient { keep_old: false }, None).await
+        NewClient::certify(group, &name, &granted, &Certification::ReplaceClient { keep_old: false }, None)
+            .await
     }
 
     /// Lists the applications that have a certificate, by name.

@@ -27,8 +27,13 @@ impl ClientInfo {
         let scoped = roles.iter().filter(|(.., scope)| scope.is_some());
         Self {
             name: row.name.into(),
-            scopes: scoped.map(|(partition, _, scope)| (partition.clone(), GrantScope(scope.clone()))).collect(),
-            grants: roles.into_iter().map(|(partition, role, _)| (partition, ClientRole::new(role))).collect(),
+            scopes: scoped
+                .map(|(partition, _, scope)| (partition.clone(), GrantScope(scope.clone())))
+                .collect(),
+            grants: roles
+                .into_iter()
+                .map(|(partition, role, _)| (partition, ClientRole::new(role)))
+                .collect(),
             host_config: row.host_config.map(String::from),
             has_certificate_login: row.login == LoginMethod::Certificate,
         }

@@ -5,10 +5,14 @@ use super::files::{NewFile, prepare_folder};
 use crate::calls::Requests;
 use crate::error::file_error;
 use crate::{ConnectOptions, Credentials, Error};
-use keyraft_client::domain::{self, CertificateUse, Certification, GrantScope, KeyDefaults, LoginMethod, Name};
+use keyraft_client::domain::{
+    self, CertificateUse, Certification, GrantScope, KeyDefaults, LoginMethod, Name,
+};
 use keyraft_client::limits;
 use keyraft_client::operator_folder::KEY;
-use keyraft_client::protocol::{ApiError, CertificateSource, Enrollment, EnrollmentPurpose, FailureKind, PartitionRow, typed};
+use keyraft_client::protocol::{
+    ApiError, CertificateSource, Enrollment, EnrollmentPurpose, FailureKind, PartitionRow, typed,
+};
 use keyraft_client::text::to_pem;
 use keyraft_engine::transport::pki::{self, PkiError};
 use std::fmt;
@@ -62,7 +66,14 @@ impl NewClient {
                 let public_key = pki::public_key(&key).map_err(no_key)?;
                 let enrollment = Enrollment {
                     name: name.clone(),
-                    purpose: EnrollmentPurpose::Add(domain::NewClient { partition, role, host_config, login, keys, scope }),
+                    purpose: EnrollmentPurpose::Add(domain::NewClient {
+                        partition,
+                        role,
+                        host_config,
+                        login,
+                        keys,
+                        scope,
+                    }),
                     source: CertificateSource::Issue { public_key, subject: None, days },
                     used_by: CertificateUse::Module,
                 };

@@ -2,8 +2,8 @@
 
 use crate::calls::Requests;
 use keyraft_client::domain::{
-    CertificateUse, ClientDetails, ClientRecord, ClientRole, Feature, GrantScope, MemberId, Name, PartitionChange,
-    Principal, machine_client,
+    CertificateUse, ClientDetails, ClientRecord, ClientRole, Feature, GrantScope, MemberId, Name,
+    PartitionChange, Principal, machine_client,
 };
 use keyraft_client::limits::CLIENT_RECORDS_PAGE_MAX;
 use keyraft_client::protocol::{
@@ -142,7 +142,11 @@ pub fn roles_by_client(rows: &[PartitionRow]) -> BTreeMap<Principal, Roles> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for row in rows {
         for (client, role) in &row.grants {
-            all.entry(client.clone()).or_default().push((row.name.to_string(), *role, row.scopes.get(client).cloned()));
+            all.entry(client.clone()).or_default().push((
+                row.name.to_string(),
+                *role,
+                row.scopes.get(client).cloned(),
+            ));
         }
     }
     all

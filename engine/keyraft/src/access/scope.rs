@@ -34,7 +34,10 @@ impl GrantScope {
     }
 
     fn for_role(self, role: ClientRole) -> Result<Option<domain::GrantScope>, Error> {
-        self.0.iter().try_for_each(|scope| scope.check_role(role.stored())).map_err(|why| Error::Refused(why.into()))?;
+        self.0
+            .iter()
+            .try_for_each(|scope| scope.check_role(role.stored()))
+            .map_err(|why| Error::Refused(why.into()))?;
         Ok(self.0)
     }
 }

@@ -14,15 +14,19 @@ use keyraft_protocol::{
 use keyraft_state::{Command, CommandResult, RequestContext, RequestState, State};
 
 const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
-const CHANGE: Change =
-    Change { request: RequestId { client: ClientId { born: LogIndex(1), nonce: 1 }, sequence: 1 }, watermark: 0 };
+const CHANGE: Change = Change {
+    request: RequestId { client: ClientId { born: LogIndex(1), nonce: 1 }, sequence: 1 },
+    watermark: 0,
+};
 
 fn grant(state: &mut State, entries: &str) {
     let scope = GrantScope::parse(&Vec::from_iter(entries.split(' '))).expect("is valid");
     let change = PartitionChange::GrantScope(Principal::of_user(5), ClientRole::Officer, scope);
     let id = RequestId { sequence: state.applied().0, ..CHANGE.request };
-    let request = RequestContext { id, watermark: 0, parameters: Default::default(), generation: Generation(0) };
-    let command = Command::Manage { request, change: ManagementChange::Partition(name("default"), change).into() };
+    let request =
+        RequestContext { id, watermark: 0, parameters: Default::default(), generation: Generation(0) };
+    let command =
+        Command::Manage { request, change: ManagementChange::Partition(name("default"), change).into() };
     let outcome = state.apply(LogIndex(state.applied().0 + 1), command).outcome;
     assert_eq!(outcome, CommandResult::Request(RequestState::Applied));
 }
@@ -79,8 +83,12 @@ fn verdict<T>(result: ApiResult<T>) -> &'static str {
 #[test]
 fn mechanism_needs_every_operation_that_it_can_compute() {
     use KeyUsage::*;
-    let (plain, rsa, secret) = (Mechanism::plain, KeyAlgorithm::Rsa { bits: 2048 }, "secret:32".parse().expect("is a type"));
-    let gcm = |number, tag_bits| Mechanism { number, parameters: Parameters::Gcm { iv: vec![0; 12], aad: vec![], tag_bits } };
+    let (plain, rsa, secret) =
+        (Mechanism::plain, KeyAlgorithm::Rsa { bits: 2048 }, "secret:32".parse().expect("is a type"));
+    let gcm = |number, tag_bits| Mechanism {
+        number,
+        parameters: Parameters::Gcm { iv: vec![0; 12], aad: vec![], tag_bits },
+    };
     let with_iv = |number| Mechanism { number, parameters: Parameters::Bytes(vec![0; 16]) };
     let hkdf = |extract| Mechanism {
         number: CKM_HKDF_DERIVE,
@@ -120,7 +128,8 @@ fn mechanism_needs_every_operation_that_it_can_compute() {
         assert_eq!(try_with(format!("key:k={needed}")), "allowed", "{usage:?} by {mechanism:?}");
         assert_eq!(try_with(format!("key:other={needed} ring:k={needed} values:=read")), "hidden");
         for missing in needed.split(',') {
-            let others = ScopeKind::Key.operations().iter().map(ToString::to_string).filter(|it| it != missing);
+            let others =
+                ScopeKind::Key.operations().iter().map(ToString::to_string).filter(|it| it != missing);
             let entries = format!("key:k={}", Vec::from_iter(others).join(","));
             assert_eq!(try_with(entries), "refused", "{usage:?} by {mechanism:?} without {missing}");
         }
@@ -149,25 +158,34 @@ fn entry_shows_its_objects_and_no_others() {
         ("values:=write values:ab=read", "........"),
     ] {
         let permit = permit(entries);
-        let shown = objects.iter().map(|it| if may_see(&ObjectFlags::of(it), &permit).is_ok() { 'x' } else { '.' });
+        let shown =
+            objects.iter().map(|it| if may_see(&ObjectFlags::of(it), &permit).is_ok() { 'x' } else { '.' });
         assert_eq!(String::from_iter(shown), expected, "{entries}");
     }
 }
 
 #[test]
 fn value_of_a_key_needs_extract_on_every_way_out() {
-    for (entries, has_extract) in [("key:a=encrypt,manage key:kek=wrap", false), ("key:a=extract key:kek=wrap", true)] {
+    for (entries, has_extract) in
+        [("key:a=encrypt,manage key:kek=wrap", false), ("key:a=extract key:kek=wrap", true)]
+    {
         let (state, wrap) = (scoped(entries), Mechanism::plain(CKM_AES_KEY_WRAP));
         let mut permit: Permit<'_> = permit_in(&state);
         permit.mechanism = Some(&wrap);
         assert_eq!(may_wrap(&key("kek"), &key("a"), wrap.number, &permit).is_ok(), has_extract);
-        assert_eq!(permit.finds(&ObjectFlags::of(&key("a")), &[(A::VALUE, V::Bytes(vec![7]))].into()), has_extract);
+        assert_eq!(
+            permit.finds(&ObjectFlags::of(&key("a")), &[(A::VALUE, V::Bytes(vec![7]))].into()),
+            has_extract
+        );
         assert_eq!(permit.source_record(&state, None, &key("a")).flag(A::SENSITIVE), !has_extract);
         assert_eq!(verdict(may_touch(&ObjectFlags::of(&key("a")), A::COPYABLE, &permit)), "refused");
         let mut answer = SlotAnswer::Records(vec![(ObjectId(1), key("a")), (ObjectId(2), key("b"))]);
         permit.restrict(&state, &mut answer).expect("is answered");
         let SlotAnswer::Records(records) = answer else { panic!("keeps its kind") };
-        assert_eq!(Vec::from_iter(records.iter().map(|(_, it)| it.attributes.contains_key(&A::VALUE))), [has_extract]);
+        assert_eq!(
+            Vec::from_iter(records.iter().map(|(_, it)| it.attributes.contains_key(&A::VALUE))),
+            [has_extract]
+        );
     }
 }
 
@@ -196,10 +214,15 @@ fn name_is_taken_only_within_the_scope() {
         (object(ObjectClass::Data, None, "b"), Origin::Elsewhere, "refused"),
         (with(value.clone(), A::PRIVATE, V::Bool(false)), Origin::Changed(&value), "refused"),
     ] {
-        assert_eq!(verdict(permit.check_claim(Claim { record: &record, origin })), expected, "{record:?} {origin:?}");
+        assert_eq!(
+            verdict(permit.check_claim(Claim { record: &record, origin })),
+            expected,
+            "{record:?} {origin:?}"
+        );
     }
     let claim = Claim { record: &id(&a, "1"), origin: Origin::Generated };
-    let shared = ["b", "c"].map(|holder| verdict(permit.check_shared_id(claim, &ObjectFlags::of(&key(holder)))));
+    let shared =
+        ["b", "c"].map(|holder| verdict(permit.check_shared_id(claim, &ObjectFlags::of(&key(holder)))));
     assert_eq!(shared, ["allowed", "refused"]);
 }
 
@@ -209,7 +232,12 @@ fn request_is_refused_by_the_names_in_it() {
     let (consistency, values) = (Consistency::Local, |call| SlotRequest::Values(Box::new(call)));
     let get = |name: &str| values(ValueCall::Get { name: name.into(), consistency });
     let put = |name: &str| {
-        values(ValueCall::Write { change: CHANGE, name: name.into(), data: None, condition: ValueCondition::Always })
+        values(ValueCall::Write {
+            change: CHANGE,
+            name: name.into(),
+            data: None,
+            condition: ValueCondition::Always,
+        })
     };
     let list = |prefix: &str| {
         let names = NameRange::Prefix(prefix.into());
@@ -221,7 +249,8 @@ fn request_is_refused_by_the_names_in_it() {
     };
     let find = |id: &str| SlotRequest::Find { template: [(A::ID, V::Bytes(id.into()))].into(), after: None };
     let pin = || SecretBytes(vec![1; 8].into());
-    let allowed = [get("app/a"), put("app/state/a"), put("drop/a"), list(""), list("app/x"), find("key-ring/r")];
+    let allowed =
+        [get("app/a"), put("app/state/a"), put("drop/a"), list(""), list("app/x"), find("key-ring/r")];
     let refused = [get("app"), get("drop/a"), put("app/a"), list("drop/"), list("b"), find("key-ring/s")];
     let of_token = [
         SlotRequest::SetPin { change: CHANGE, old: pin(), new: pin() },
@@ -231,10 +260,15 @@ fn request_is_refused_by_the_names_in_it() {
     for request in allowed.into_iter().chain([transact("app/a", "drop/a")]) {
         assert_eq!(verdict(decide(&state, call(request.clone()))), "allowed", "{request:?}");
     }
-    for request in refused.into_iter().chain(of_token).chain([transact("b", "drop/a"), transact("app/a", "app/a")]) {
+    for request in
+        refused.into_iter().chain(of_token).chain([transact("b", "drop/a"), transact("app/a", "app/a")])
+    {
         assert_eq!(verdict(decide(&state, call(request.clone()))), "refused", "{request:?}");
     }
-    assert_eq!(verdict(decide(&state, SlotCall { slot: SlotName::Member, ..call(find("key-ring/r")) })), "refused");
+    assert_eq!(
+        verdict(decide(&state, SlotCall { slot: SlotName::Member, ..call(find("key-ring/r")) })),
+        "refused"
+    );
 }
 
 #[test]
@@ -244,13 +278,21 @@ fn narrowing_ends_session_objects_and_calls_in_flight() {
         let id = V::Bytes(permit_in(state).marked_id("ab".into()).into_bytes());
         ObjectFlags::of(&with(with(key("a"), A::TOKEN, V::Bool(false)), A::UNIQUE_ID, id))
     };
-    for (entries, survives) in
-        [("key:a=sign", false), ("key:a=sign,verify", true), ("key:a=sign", false), ("all", true), ("key:a=sign", false)]
-    {
+    for (entries, survives) in [
+        ("key:a=sign", false),
+        ("key:a=sign,verify", true),
+        ("key:a=sign", false),
+        ("all", true),
+        ("key:a=sign", false),
+    ] {
         let (before, in_flight) = (session_key(&state), permit_in(&state));
         grant(&mut state, entries);
         let permit = permit_in(&state);
-        assert_eq!([permit.shows(&before), permit.shows(&session_key(&state))], [survives, true], "{entries}");
+        assert_eq!(
+            [permit.shows(&before), permit.shows(&session_key(&state))],
+            [survives, true],
+            "{entries}"
+        );
         let ended = [in_flight.restrict(&state, &mut SlotAnswer::Done), in_flight.check_current(&state)];
         assert!(ended.into_iter().all(|it| it.is_err_and(|error| error.kind == FailureKind::Busy)));
     }

@@ -162,7 +162,10 @@ impl Record {
     }
 
     pub(crate) fn set(&mut self, name: &str, value: impl Display) {
-        self.details.insert(name.into(), bounded(&value.to_string()).unwrap_or_default());
+        // A scope is recorded whole, or its last entries could give access unseen.
+        let max = if name == "allow" { limits::SCOPE_TEXT_MAX_BYTES } else { limits::AUDIT_TEXT_MAX_BYTES };
+        let text = value.to_string();
+        self.details.insert(name.into(), text[..text.floor_char_boundary(max)].into());
     }
 
     pub(crate) fn add_detail(&mut self, detail: impl Display) {

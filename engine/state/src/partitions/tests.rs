@@ -234,7 +234,11 @@ fn narrowing_is_a_revocation_and_reading_more_values_is_a_new_access() {
         by_web(&mut next, DEFAULT, ObjectChange::Lease(LeaseChange::Grant(lease, 5000))).expect("is granted");
         let before = next.applied();
         manage(&mut next, "default", scope(entries)).expect("is granted");
-        assert_eq!([next.last_revocation() > before, !next.may_end_lease(&author, lease)], [narrows; 2], "{entries}");
+        assert_eq!(
+            [next.last_revocation() > before, !next.may_end_lease(&author, lease)],
+            [narrows; 2],
+            "{entries}"
+        );
         assert_eq!(next.access_since(&web(), DEFAULT) > before, reads_more, "{entries}");
         manage(state, "default", scope(entries)).expect("is granted");
     }
@@ -243,7 +247,8 @@ fn narrowing_is_a_revocation_and_reading_more_values_is_a_new_access() {
 #[test]
 fn scopes_of_a_group_fit_into_one_answer() {
     let state = &mut group();
-    let entries = Vec::from_iter((0..keyraft_core::limits::SCOPE_ENTRIES_MAX).map(|at| format!("key:{at:0256}=sign")));
+    let entries =
+        Vec::from_iter((0..keyraft_core::limits::SCOPE_ENTRIES_MAX).map(|at| format!("key:{at:0256}=sign")));
     let large = keyraft_core::domain::GrantScope::parse(&entries).expect("is valid");
     let mut grant = |uid| state.grant_scope(LogIndex(99), Principal::of_user(uid), (CA, User), large.clone());
     assert_eq!((0..99).take_while(|uid| grant(*uid).is_ok()).count(), 62);

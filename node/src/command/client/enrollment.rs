@@ -305,7 +305,9 @@ fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
             lines.push(("user and password", login.into()));
             format!(
                 "the client {name} was added as {} of the partition {partition}{}, with {} keys",
-                new.role, GrantScope::clause(new.scope.as_ref()), new.keys
+                new.role,
+                GrantScope::clause(new.scope.as_ref()),
+                new.keys
             )
         }
         (EnrollmentPurpose::Renew { .. }, Some(end)) => {
@@ -344,10 +346,20 @@ fn enrolled_client(client: &EnrolledClient<'_>) -> CommandOutput {
 fn plain_text(client: &EnrolledClient<'_>) -> String {
     let (done, uris): (String, &[String]) = match &client.enrollment.purpose {
         EnrollmentPurpose::Add(new) => match &new.partition {
-            Some(partition) if *partition != default_partition() || new.role != ClientRole::Officer || new.scope.is_some() => (
-                format!("was added as {} of the partition {partition}{}", new.role, GrantScope::clause(new.scope.as_ref())),
-                client.contents.token_uris.as_slice(),
-            ),
+            Some(partition)
+                if *partition != default_partition()
+                    || new.role != ClientRole::Officer
+                    || new.scope.is_some() =>
+            {
+                (
+                    format!(
+                        "was added as {} of the partition {partition}{}",
+                        new.role,
+                        GrantScope::clause(new.scope.as_ref())
+                    ),
+                    client.contents.token_uris.as_slice(),
+                )
+            }
             _ => ("was added".to_string(), &[][..]),
         },
         EnrollmentPurpose::Renew { .. } => {

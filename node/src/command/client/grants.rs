@@ -2,7 +2,8 @@
 
 use keyraft::operations::{Records, Roles, quotas_of, roles_by_client};
 use keyraft_core::domain::{
-    ClientRecord, ClientRole, GrantScope, ManagementChange, PartitionChange, PartitionId, Principal, QuotaUsage, Resource, UNLIMITED,
+    ClientRecord, ClientRole, GrantScope, ManagementChange, PartitionChange, PartitionId, Principal,
+    QuotaUsage, Resource, UNLIMITED,
 };
 use keyraft_protocol::{ClientRow, OwnList, OwnListRequest, PartitionRow, QuotaRow};
 

@@ -213,7 +213,9 @@ impl Action for ClientCommand {
             Self::Grant { client: who, partition, role, allow } => {
                 set_role(client, who, partition, Some(*role), allow).await
             }
-            Self::Revoke { client: who, partition } => set_role(client, who, partition, None, &scope::Allow::default()).await,
+            Self::Revoke { client: who, partition } => {
+                set_role(client, who, partition, None, &scope::Allow::default()).await
+            }
             Self::Set { name, revoke_old_keys: true, .. } => {
                 client.manage(ManagementChange::RevokeOldKeys(name.clone())).await?;
                 Ok(CommandOutput::done(format!("members accept only the newest folder of the client {name}")))

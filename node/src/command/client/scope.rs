@@ -23,7 +23,8 @@ impl Allow {
         if !self.is_given() {
             return Ok(None);
         }
-        let scope = GrantScope::parse(&self.allow).map_err(|why| CommandError::usage(why, "correct --allow"))?;
+        let scope =
+            GrantScope::parse(&self.allow).map_err(|why| CommandError::usage(why, "correct --allow"))?;
         let checked = scope.iter().try_for_each(|scope| scope.check_role(role));
         checked.map(|()| scope).map_err(|why| CommandError::usage(why, "use --role officer"))
     }

@@ -10,8 +10,8 @@ use crate::command::prelude::*;
 use crate::declared::file::{ClientTable, GrantTable, KeyPath};
 use keyraft_core::domain::machine_client::has_machine_name;
 use keyraft_core::domain::{
-    ClientChange, ClientRole, Feature, Fingerprint, GrantScope, KeyDefaults, LoginMethod, ManagementChange, NewClient,
-    PartitionChange, Principal, Resource,
+    ClientChange, ClientRole, Feature, Fingerprint, GrantScope, KeyDefaults, LoginMethod, ManagementChange,
+    NewClient, PartitionChange, Principal, Resource,
 };
 use keyraft_protocol::{ClientRow, EnrollmentPurpose};
 
@@ -137,7 +137,10 @@ impl Planner<'_> {
         let keys =
             client.keys.unwrap_or(if table.kmip { KeyDefaults::Readable } else { KeyDefaults::Protected });
         let scope = self.allowed.get(&partition).cloned().flatten();
-        let mut detail = format!("{role} of {partition}{}, login {login}, keys {keys}", GrantScope::clause(scope.as_ref()));
+        let mut detail = format!(
+            "{role} of {partition}{}, login {login}, keys {keys}",
+            GrantScope::clause(scope.as_ref())
+        );
         detail.extend(table.host_config.iter().map(|config| format!(", host_config {config}")));
         let new = NewClient {
             partition: Some(partition.clone()),

@@ -20,9 +20,9 @@ use crate::command::key::creation::traits::KeyTraits;
 use crate::command::key_ring::RingName;
 use crate::exit::Exit;
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::{GrantScope, 
-    ClientChange, ClientRole, GroupOption, KeyAlgorithm, KeyDefaults, LoginMethod, ManagementChange,
-    ManagementChange as M, Name, NewClient, Options, PartitionChange as P, Principal, Role,
+use keyraft_core::domain::{
+    ClientChange, ClientRole, GrantScope, GroupOption, KeyAlgorithm, KeyDefaults, LoginMethod,
+    ManagementChange, ManagementChange as M, Name, NewClient, Options, PartitionChange as P, Principal, Role,
 };
 use keyraft_protocol::{Enrollment, EnrollmentPurpose};
 use serde::Serialize;

@@ -12,7 +12,13 @@ fn describe(role: ClientRole, partition: &Name, scope: Option<&GrantScope>) -> S
 
 impl Planner<'_> {
     /// Reads the scopes of the client that is planned next.
-    pub(super) fn parse_scopes(&mut self, at: &KeyPath, who: &Principal, tables: &[GrantTable], grants: &Grants) -> Planned {
+    pub(super) fn parse_scopes(
+        &mut self,
+        at: &KeyPath,
+        who: &Principal,
+        tables: &[GrantTable],
+        grants: &Grants,
+    ) -> Planned {
         self.allowed.clear();
         for (index, (table, (partition, role))) in tables.iter().zip(grants).enumerate() {
             let name = short_name(who);
@@ -26,14 +32,21 @@ impl Planner<'_> {
             let scope = GrantScope::parse(entries).map_err(|why| at.invalid(why))?;
             // An export has such a scope after the role was lowered.
             let unusable = scope.as_ref().and_then(|scope| scope.check_role(*role).err());
-            self.plan.warnings.extend(unusable.map(|why| format!("{name} is a user of {partition}, but {why}")));
+            self.plan
+                .warnings
+                .extend(unusable.map(|why| format!("{name} is a user of {partition}, but {why}")));
             self.allowed.insert(partition.clone(), scope);
         }
         Ok(())
     }
 
     /// Plans a grant if it is new with a scope, or if its scope gains anything. False if it is neither.
-    pub(super) fn widen_scope(&mut self, who: &Principal, (partition, role): (&Name, ClientRole), is_held: bool) -> bool {
+    pub(super) fn widen_scope(
+        &mut self,
+        who: &Principal,
+        (partition, role): (&Name, ClientRole),
+        is_held: bool,
+    ) -> bool {
         let Some(scope) = self.allowed.get(partition).cloned() else { return false };
         let verb = match is_held {
             true if GrantScope::widens(self.group.scope_of(who, partition), scope.as_ref()) => Verb::Change,
@@ -49,7 +62,8 @@ impl Planner<'_> {
 
     /// Plans a grant if its scope only loses something. False if it does not.
     pub(super) fn narrow_scope(&mut self, who: &Principal, (partition, role): (&Name, ClientRole)) -> bool {
-        let (old, Some(new)) = (self.group.scope_of(who, partition), self.allowed.get(partition).cloned()) else {
+        let (old, Some(new)) = (self.group.scope_of(who, partition), self.allowed.get(partition).cloned())
+        else {
             return false;
         };
         if GrantScope::widens(old, new.as_ref()) || !GrantScope::widens(new.as_ref(), old) {

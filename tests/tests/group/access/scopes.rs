@@ -53,7 +53,12 @@ fn one_encrypts_and_another_decrypts(root: &Group) -> Result<(), Error> {
 
 fn values_stay_within_their_prefixes(root: &Group) -> Result<(), Error> {
     let (all, life) = (root.values(), Duration::from_secs(60));
-    let own = add(root, "app", ClientRole::Officer, "values:app/=read values:app/state/=write values:inbox/=write")?;
+    let own = add(
+        root,
+        "app",
+        ClientRole::Officer,
+        "values:app/=read values:app/state/=write values:inbox/=write",
+    )?;
     let (values, mut watch) = (own.values(), own.values().watch_from_now("")?);
     for name in ["a", "app/1", "app/2", "db", "inbox/1"] {
         all.put(name, "first")?;

@@ -36,8 +36,12 @@ struct Setup {
 
 const SCOPED: &str = "p --role officer --allow key:kek=wrap,unwrap,decrypt --allow key:base=derive \
                       --allow key:own=encrypt,decrypt,manage,extract --allow values:beside=read,write";
-const CLIENTS: [(&str, &str); 4] =
-    [("officer", "p --role officer"), ("user", "p --role user"), ("neighbour", "other --role officer"), ("scoped", SCOPED)];
+const CLIENTS: [(&str, &str); 4] = [
+    ("officer", "p --role officer"),
+    ("user", "p --role user"),
+    ("neighbour", "other --role officer"),
+    ("scoped", SCOPED),
+];
 
 impl Setup {
     async fn new() -> Self {
@@ -156,13 +160,17 @@ impl Setup {
 async fn each_guard_stops_its_effects_through_every_interface() {
     let (mut setup, mut number, mut mismatches) = (Setup::new().await, 0, Vec::new());
     // The rule stays, so it is the last.
-    for guard in [Guard::None, Guard::Protection, Guard::Role, Guard::Limit, Guard::Scope, Guard::Lock, Guard::Rule] {
+    for guard in
+        [Guard::None, Guard::Protection, Guard::Role, Guard::Limit, Guard::Scope, Guard::Lock, Guard::Rule]
+    {
         if guard == Guard::Rule {
             run_json(&setup.kmip.group, "approval set --required 2 --approvers full,second --partition p")
                 .await;
         }
         // Operators have no grants.
-        for attempt in attempts().into_iter().filter(|it| guard != Guard::Scope || !it.interface.is_operator()) {
+        for attempt in
+            attempts().into_iter().filter(|it| guard != Guard::Scope || !it.interface.is_operator())
+        {
             number += 1;
             let target = setup.new_target(number, attempt.kind, guard).await;
             let before = setup.observe(&target).await;
