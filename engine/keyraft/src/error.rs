@@ -2,11 +2,12 @@
 
 use crate::values::value::Revision;
 use cryptoki_sys::{
-    CKR_AEAD_DECRYPT_FAILED, CKR_DATA_INVALID, CKR_ENCRYPTED_DATA_INVALID, CKR_ENCRYPTED_DATA_LEN_RANGE,
     CKR_PIN_INCORRECT, CKR_PIN_LOCKED, CKR_SIGNATURE_INVALID, CKR_SIGNATURE_LEN_RANGE,
-    CKR_USER_PIN_NOT_INITIALIZED, CKR_WRAPPED_KEY_INVALID, CKR_WRAPPED_KEY_LEN_RANGE,
+    CKR_USER_PIN_NOT_INITIALIZED,
 };
 use keyraft_client::domain::Name;
+use keyraft_client::objects::is_invalid_ciphertext;
+use keyraft_client::objects::rings::RingError;
 use keyraft_client::protocol::{ApiError, FailureKind, RetryAdvice};
 
 /// Why a call failed. The message says what happened, why, and what helps. It never contains a secret.
@@ -103,22 +104,17 @@ pub enum Error {
 }
 
 impl Error {
-    /// The error of a call that decrypts or unwraps. Tokens have different codes for a wrong tag or padding.
+    /// The error of a call that decrypts or unwraps.
     pub(crate) fn of_decryption(error: ApiError) -> Self {
-        match error.ckr() {
-            CKR_ENCRYPTED_DATA_INVALID
-            | CKR_ENCRYPTED_DATA_LEN_RANGE
-            | CKR_AEAD_DECRYPT_FAILED
-            | CKR_SIGNATURE_INVALID
-            | CKR_DATA_INVALID
-            | CKR_WRAPPED_KEY_INVALID
-            | CKR_WRAPPED_KEY_LEN_RANGE
-                // A token that lacks something says nothing about the ciphertext.
-                if !error.is_token_limit() =>
-            {
-                Self::InvalidCiphertext(error.message)
-            }
-            _ => error.into(),
+        if is_invalid_ciphertext(&error) { Self::InvalidCiphertext(error.message) } else { error.into() }
+    }
+}
+
+impl From<RingError> for Error {
+    fn from(error: RingError) -> Self {
+        match error {
+            RingError::InvalidCiphertext(why) => Self::InvalidCiphertext(why),
+            other => ApiError::from(other).into(),
         }
     }
 }

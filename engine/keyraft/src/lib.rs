@@ -248,6 +248,7 @@ pub use host_configs::host_config::Server;
 pub use host_configs::host_config::asynchronous::HostConfig;
 pub use key_rings::key_version::KeyVersion;
 pub use key_rings::ring::asynchronous::KeyRing;
+pub use key_rings::settings::{KeyRingChange, KeyRingInfo};
 pub use keyraft_client::Credentials;
 pub use keyraft_client::domain::{HostSettings, HostSettingsUpdate, PoolSize, Ports, SlhDsa};
 #[cfg(feature = "hsm-member")]

@@ -9,8 +9,7 @@ pub use crate::backups::Download;
 pub use crate::calls::{Call, Objects, Requests};
 pub use crate::group::options::{find_option, parse_option};
 pub use crate::group::status;
-pub use crate::key_rings::ring::{group_epoch, retire_versions};
-pub use crate::keys::ciphers::Cipher;
+pub use crate::key_rings::ring::group_epoch;
 #[cfg(feature = "hsm-member")]
 pub use crate::member::ensure;
 pub use crate::members::changes::INVITATION_LIFE_SECONDS;
@@ -21,6 +20,7 @@ pub use crate::values::handle::is_temporary;
 pub use crate::values::kept::KeptContents;
 pub use crate::values::range::Query;
 pub use crate::values::watch::{to_position, to_watch_position};
+pub use keyraft_client::objects::Cipher;
 
 use keyraft_client::objects::SendRequest;
 use keyraft_client::protocol::ApiError;

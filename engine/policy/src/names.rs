@@ -3,7 +3,8 @@
 
 use crate::key_dates::is_created_by_kmip;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, KeyAlgorithm, ObjectClass, ObjectId, RingVersion,
+    AttributeRecord, AttributeType as A, EnvelopeContent, KeyAlgorithm, ObjectClass, ObjectId, RingPart,
+    RingVersion, ring_usage,
 };
 use keyraft_protocol::check_value_name;
 
@@ -26,6 +27,8 @@ pub fn belongs_to_kmip(record: &AttributeRecord) -> bool {
 pub enum Origin<'a> {
     /// A token of the group has just generated it.
     Generated,
+    /// The same, together with the version of a key ring whose public key or HMAC key it is.
+    WithVersion,
     /// It is a copy of this token object.
     CopyOf(ObjectId),
     /// The partition has kept it after its deletion.
@@ -34,6 +37,20 @@ pub enum Origin<'a> {
     Changed(&'a AttributeRecord),
     /// It is imported, unwrapped, derived or moved, or comes from a backup or another group.
     Elsewhere,
+}
+
+impl Origin<'_> {
+    /// The origin of one of the objects that a request creates.
+    #[must_use]
+    pub fn among(self, record: &AttributeRecord, all: &[EnvelopeContent]) -> Self {
+        let is_created = |version| all.iter().any(|new| version_of(&new.record).as_ref() == Some(version));
+        match (self, &RingPart::of(record.class, record.algorithm, &record.attributes)) {
+            (Self::Generated, Some((version, part))) if *part != RingPart::Key && is_created(version) => {
+                Self::WithVersion
+            }
+            _ => self,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -78,7 +95,11 @@ impl Claim<'_> {
                     || name == A::ID
                         && version_of(self.record).is_some_and(|new| version_of(before) != Some(new))
             }
-            Origin::Generated | Origin::CopyOf(_) | Origin::Kept | Origin::Elsewhere => true,
+            Origin::Generated
+            | Origin::WithVersion
+            | Origin::CopyOf(_)
+            | Origin::Kept
+            | Origin::Elsewhere => true,
         };
         is_new && !self.record.bytes(name).is_empty()
     }
@@ -103,21 +124,28 @@ impl Claim<'_> {
         let is_in = |version: &RingVersion| {
             holders.iter().filter_map(|it| it.version.as_ref()).any(|other| other.ring == version.ring)
         };
-        if let Some(version) = version_of(self.record).filter(|version| name == A::ID && is_in(version)) {
-            let is_permitted = match self.origin {
-                Origin::Generated => {
-                    [A::ENCRYPT, A::DECRYPT, A::PRIVATE, A::EXTRACTABLE].map(|flag| self.record.flag(flag))
-                        == [true, true, true, false]
-                        && version.number.saturating_sub(newest) <= SKIPPED_NUMBERS_MAX
-                        && holders
-                            .iter()
-                            .any(|it| it.version.is_some() && it.algorithm <= self.record.algorithm)
-                }
-                Origin::Kept => true,
-                Origin::CopyOf(_) => original.is_some_and(|it| it.version.as_ref() == Some(&version)),
-                Origin::Changed(_) | Origin::Elsewhere => false,
-            };
-            return is_permitted.then_some(()).ok_or(Conflict::Ring(version));
+        let part = RingPart::of(self.record.class, self.record.algorithm, &self.record.attributes);
+        match (part.filter(|(version, _)| name == A::ID && is_in(version)), self.origin) {
+            (Some(_), Origin::Kept) => return Ok(()),
+            (Some((_, RingPart::PublicKey)), Origin::WithVersion) => return Ok(()),
+            (Some(_), Origin::WithVersion) if self.is_safe_in_ring() => return Ok(()),
+            (Some((version, RingPart::Key)), origin) => {
+                let is_as_strong = |it: &Holder| {
+                    let key_type = |algorithm: Option<KeyAlgorithm>| algorithm.map(KeyAlgorithm::key_type);
+                    key_type(it.algorithm) == key_type(self.record.algorithm)
+                        && it.algorithm <= self.record.algorithm
+                };
+                let is_permitted = match origin {
+                    Origin::Generated => {
+                        self.is_safe_in_ring()
+                            && version.number.saturating_sub(newest) <= SKIPPED_NUMBERS_MAX
+                            && holders.iter().any(|it| it.version.is_some() && is_as_strong(it))
+                    }
+                    _ => original.is_some_and(|it| it.version.as_ref() == Some(&version)),
+                };
+                return is_permitted.then_some(()).ok_or(Conflict::Ring(version));
+            }
+            _ => {}
         }
         // Not every token checks that a private key fits the public key that it names.
         let secret = holders.iter().find(|it| it.class.is_resident());
@@ -128,6 +156,22 @@ impl Claim<'_> {
             _ => Ok(()),
         }
     }
+
+    /// True for a key that does its work in a ring, and that nobody can take out of it.
+    fn is_safe_in_ring(&self) -> bool {
+        let usages: &[A] = match (self.record.class, usage_in_ring(self.record)) {
+            (ObjectClass::PrivateKey, _) => &[A::SIGN],
+            (_, A::SIGN) => &[A::SIGN, A::VERIFY],
+            _ => &[A::ENCRYPT, A::DECRYPT],
+        };
+        usages.iter().chain(&[A::PRIVATE]).all(|flag| self.record.flag(*flag))
+            && !self.record.flag(A::EXTRACTABLE)
+    }
+}
+
+/// See [`ring_usage`].
+pub fn usage_in_ring(record: &AttributeRecord) -> A {
+    record.algorithm.map_or(A::ENCRYPT, ring_usage)
 }
 
 /// The version of a key ring that an object is.
@@ -217,6 +261,44 @@ mod tests {
         assert!(!gains(shorter, Origin::Generated));
         let renamed = Claim { record: &version(2, false), origin: Origin::Changed(&plain) };
         assert!(renamed.takes(A::ID) && renamed.check(A::ID, &ring, 1).is_err());
+    }
+
+    #[test]
+    fn protected_ring_gains_other_parts_only_with_their_version() {
+        let key = |class, algorithm, suffix: &str, is_extractable| {
+            let label = format!("key-ring/r/v2-0000000000000000{suffix}");
+            let mut key = record(class, label.as_bytes(), (A::EXTRACTABLE, V::Bool(is_extractable)));
+            key.attributes.extend([A::SIGN, A::VERIFY].map(|usage| (usage, V::Bool(true))));
+            key.attributes.extend(
+                (class == PrivateKey).then(|| keyraft_core::domain::RingRecord::default().attribute()),
+            );
+            key.algorithm = Some(algorithm);
+            EnvelopeContent { record: key, wrapped: None }
+        };
+        let (signs, macs) = (KeyAlgorithm::Ed25519, KeyAlgorithm::GenericSecret { bytes: 32 });
+        let ring = [Holder {
+            version: version_of(&version(1, false)),
+            algorithm: Some(signs),
+            ..holder(1, PrivateKey, false)
+        }];
+        let gains = |all: &[EnvelopeContent], origin: Origin<'_>| {
+            let claim = |record| Claim { record, origin: origin.among(record, all) }.check(A::ID, &ring, 1);
+            all.iter().all(|new| claim(&new.record).is_ok())
+        };
+        let all = [
+            key(PrivateKey, signs, "", false),
+            key(PublicKey, signs, "", false),
+            key(SecretKey, macs, "/hmac", false),
+        ];
+        assert!(
+            gains(&all, Origin::Generated)
+                && gains(&all[1..], Origin::Kept)
+                && !gains(&all, Origin::Elsewhere)
+        );
+        assert!(!gains(&all[1..2], Origin::Generated) && !gains(&all[2..], Origin::Generated));
+        assert!(!gains(&[all[0].clone(), key(SecretKey, macs, "/hmac", true)], Origin::Generated));
+        assert!(!gains(&[key(PrivateKey, KeyAlgorithm::Ed448, "", true)], Origin::Generated));
+        assert!(!gains(&[key(PrivateKey, KeyAlgorithm::Rsa { bits: 4096 }, "", false)], Origin::Generated));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use cryptoki_sys::{
 use keyraft_core::domain::{ClientRole, LogIndex, ObjectId, PartitionId, Principal, Revision};
 use keyraft_protocol::{
     ApiError, ApiResult, FailureKind, KeyRef, Persistence, SlotAnswer, SlotCall, SlotRequest, ValueAnswer,
-    ValueCall, unextractable,
+    ValueCall, may_change_protected,
 };
 use keyraft_state::{PartitionRejection, Rejection, State};
 
@@ -36,7 +36,7 @@ pub(crate) struct PartitionAccess {
     objects: [Option<ObjectId>; 2],
     /// The one among them that it changes or deletes.
     changed: Option<ObjectId>,
-    /// True if it only makes that object unextractable, which its protection does not keep an operator from.
+    /// True if it only makes a change that the object's protection does not keep an operator from.
     only_restricts: bool,
     has_foreign_session_object: bool,
     /// The revision after which it asks for changes, or at which it lists values.
@@ -91,7 +91,7 @@ impl PartitionAccess {
             }
             SlotRequest::SetAttributes { key: KeyRef::Object(object), .. }
             | SlotRequest::Destroy { object, .. } => {
-                let only_restricts = matches!(request, SlotRequest::SetAttributes { attributes, .. } if *attributes == unextractable());
+                let only_restricts = matches!(request, SlotRequest::SetAttributes { attributes, .. } if may_change_protected(attributes));
                 Self { needs: officer, changed: Some(*object), only_restricts, ..user }
                     .with(&KeyRef::Object(*object))
             }

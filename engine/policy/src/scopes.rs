@@ -390,7 +390,7 @@ impl Permit<'_> {
             }
             _ if object.is_value => &[Write],
             _ if object.class == ObjectClass::Certificate => &[Manage],
-            Origin::Generated | Origin::Changed(_) => &[Manage],
+            Origin::Generated | Origin::WithVersion | Origin::Changed(_) => &[Manage],
             Origin::CopyOf(_) | Origin::Kept | Origin::Elsewhere => &[Manage, Extract],
         };
         if let Some(operation) = needed.iter().find(|it| !scope.entries.allows(kind, name, **it)) {

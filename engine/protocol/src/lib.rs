@@ -102,7 +102,9 @@ pub use objects::key_copy::{
     CopiedObject, CopyAnswer, CopyCeremony, CopyRecipient, CopyRequest, CopySummary, CopyTarget,
     KeyCopyAnswer, KeyCopyRequest,
 };
-pub use objects::key_management::{DeletedObject, KeyLocks, KeyManagement, unextractable};
+pub use objects::key_management::{
+    DeletedObject, KeyLocks, KeyManagement, may_change_protected, unextractable,
+};
 pub use objects::slot::{
     CreatedObject, GrantedPartition, KeyRef, PinState, Sealed, SlotAnswer, SlotInfo, SlotReply, SlotRequest,
 };

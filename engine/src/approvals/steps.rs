@@ -6,7 +6,7 @@ use data_encoding::HEXLOWER;
 use keyraft_core::domain::{
     ApprovalStep, AttributeType, AttributeValue, Attributes, Certification, ClientId, Expiry, Fingerprint,
     GuardedAction as A, Mechanism, Name, ObjectClass, ObjectId, PartitionChange, PartitionId, Principal,
-    RequestId, UseKind, listed, pkcs11_names,
+    RequestId, RingChange, UseKind, listed, pkcs11_names,
 };
 use keyraft_core::{codec, duration};
 use keyraft_policy::key_owner;
@@ -271,6 +271,9 @@ fn describe_creation(keep: Persistence, by: &CreateMethod) -> String {
 
 /// Other bytes than a label and an id may be secret.
 fn describe_attributes(attributes: &Attributes) -> String {
+    if let Some(change) = RingChange::of(attributes) {
+        return format!("{change} for its whole key ring");
+    }
     listed(attributes.iter().map(|(attribute, value)| match (*attribute, value) {
         (_, AttributeValue::Bool(flag)) => format!("{attribute}={flag}"),
         (_, AttributeValue::Number(number)) => format!("{attribute}={number}"),

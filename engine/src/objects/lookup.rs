@@ -7,6 +7,8 @@ use crate::context::Context;
 use crate::keyring::Keyring;
 use crate::quorum::Quorum;
 use crate::reconciler::ObjectIndex;
+use crate::reconciler::ring_index::RingIndex;
+use cryptoki_sys::CKR_KEY_FUNCTION_NOT_PERMITTED;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, ContentKey, EnvelopeContent, Generation, ObjectClass, ObjectId,
     PartitionId, RingVersion, SessionObjectId,
@@ -66,6 +68,8 @@ impl Lookup {
         match key {
             KeyRef::Object(object) => {
                 let name = self.linearizable_lookup(permit.partition(), *object, code).await?;
+                // A copy, a wrapped key or a derived one would do what the version itself may not.
+                self.check_ring_minimum(*object, A::ENCRYPT)?;
                 let content = Arc::new(self.keyring.content(name)?);
                 Ok(OpenedObject {
                     which: ObjectRef::Replicated(*object),
@@ -132,10 +136,22 @@ impl Lookup {
         }
     }
 
-    /// The version that an object is if it also has the ring's CKA_ID. This decrypts nothing.
-    pub(super) fn version_by_label(&self, object: ObjectId) -> Option<RingVersion> {
-        let entry = self.index.entry(object)?;
-        RingVersion::of_label(entry.algorithm, &entry.label)
+    /// The version of a key ring that an object is. This decrypts nothing.
+    pub(super) fn ring_version(&self, object: ObjectId) -> Option<RingVersion> {
+        self.index.entry(object)?.ring_version()
+    }
+
+    /// See [`ObjectIndex::rings`].
+    pub(super) fn read_rings<T>(&self, read: impl FnOnce(&RingIndex) -> T) -> T {
+        read(&self.index.rings())
+    }
+
+    /// Refuses a key whose version is below the minimum of its ring for a usage.
+    pub(super) fn check_ring_minimum(&self, object: ObjectId, usage: A) -> ApiResult<()> {
+        self.index
+            .rings()
+            .check_use(object, usage)
+            .map_err(|why| ApiError::pkcs11(CKR_KEY_FUNCTION_NOT_PERMITTED, why))
     }
 
     /// False also for an object that is not indexed yet. This decrypts nothing.

@@ -199,6 +199,7 @@ impl Objects {
         tasks.spawn(erasure::erase_unused_envelopes(self.cx.clone()));
         tasks.spawn(self.streams.clone().expire());
         tasks.spawn(self.clone().report_uses());
+        tasks.spawn(self.clone().rotate_rings_on_schedule());
         tasks.spawn(self.values.clone().maintain());
         tasks.spawn(self.values.clone().expire_leases());
     }

@@ -13,7 +13,9 @@ use keyraft_core::domain::{
 };
 use keyraft_policy::Permit;
 use keyraft_policy::key_values::may_match;
-use keyraft_policy::names::{Claim, Conflict, Holder, Origin, belongs_to_kmip, is_key, version_of};
+use keyraft_policy::names::{
+    Claim, Conflict, Holder, Origin, belongs_to_kmip, is_key, usage_in_ring, version_of,
+};
 use keyraft_protocol::{ApiError, ApiResult, Condition, FailureKind};
 use keyraft_state::{Command, CommandResult, Phase, RequestContext, RequestState, State};
 use keyraft_token::fingerprint_without_token;
@@ -114,7 +116,7 @@ impl Names {
                 false => Vec::new(),
             };
             let newest =
-                versions.into_iter().filter_map(|id| Some(self.lookup.version_by_label(id)?.number)).max();
+                versions.into_iter().filter_map(|id| Some(self.lookup.ring_version(id)?.number)).max();
             let checked = claim.check(name, &holders, newest.unwrap_or(0));
             checked.map_err(|conflict| refusal(&conflict, name, &record.label()))?;
         }
@@ -128,7 +130,7 @@ impl Names {
                 self.protected_matches(partition, &[(A::ID, V::Bytes(version.id().into()))].into());
             protected
                 .into_iter()
-                .any(|id| self.lookup.version_by_label(id).is_some_and(|it| it.ring == version.ring))
+                .any(|id| self.lookup.ring_version(id).is_some_and(|it| it.ring == version.ring))
         })
     }
 
@@ -160,7 +162,7 @@ impl Names {
             object,
             class: row.class,
             algorithm: self.index.entry(object).and_then(|entry| entry.algorithm),
-            version: self.lookup.version_by_label(object),
+            version: self.lookup.ring_version(object),
             has_same_public_key,
         }))
     }
@@ -211,7 +213,7 @@ impl Names {
             let is_active = |id| state.content_in(partition, id).is_some();
             self.index.search(&template, true, None, state.content_count(), is_active)
         });
-        let versions = page.objects.iter().filter_map(|id| Some((self.lookup.version_by_label(*id)?, *id)));
+        let versions = page.objects.iter().filter_map(|id| Some((self.lookup.ring_version(*id)?, *id)));
         let versions = versions.filter(|(other, _)| other.ring == version.ring).collect();
         Ok(Ring { objects: page.objects.into_iter().collect(), versions })
     }
@@ -224,7 +226,9 @@ impl Names {
         record: &AttributeRecord,
         was_deleted: bool,
     ) -> ApiResult<bool> {
-        let Some(version) = version_of(record).filter(|_| record.flag(A::ENCRYPT)) else { return Ok(false) };
+        let Some(version) = version_of(record).filter(|_| record.flag(usage_in_ring(record))) else {
+            return Ok(false);
+        };
         match self.ring_of(partition, &version).await?.versions.last() {
             Some((newest, _)) if *newest > version => return Ok(false),
             Some((newest, _)) if was_deleted && newest.number == version.number && *newest != version => {
@@ -235,7 +239,7 @@ impl Names {
         let pinned = self.cx.consensus.pin_applied();
         let kept = pinned.state.deleted().kept_after(None);
         Ok(kept
-            .filter(|row| row.partition == partition && row.class == ObjectClass::SecretKey)
+            .filter(|row| row.partition == partition && row.class.is_resident())
             .filter_map(|row| version_of(&self.keyring.record(row.content).ok()?))
             .any(|other| other.ring == version.ring && other.number > version.number))
     }

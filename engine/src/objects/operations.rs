@@ -125,10 +125,9 @@ impl Operations {
                 let (traits, used) =
                     self.lookup.known_key(*object, version.ok_or_else(|| usage.unknown())?)?;
                 let pace = check(&traits)?;
+                self.lookup.check_ring_minimum(*object, usage.flag())?;
                 if usage == KeyUsage::Encrypt && matches!(mechanism.parameters, Parameters::Gcm { .. }) {
-                    self.keyring
-                        .uses
-                        .count_version(*object, || self.lookup.version_by_label(*object).is_some());
+                    self.keyring.uses.count_version(*object, || self.lookup.ring_version(*object).is_some());
                 }
                 Ok((used, pace))
             }
@@ -223,6 +222,9 @@ impl Operations {
         permit: &Permit<'_>,
     ) -> ApiResult<()> {
         self.serving.check_lease()?;
+        if let KeyRef::Object(object) = key {
+            self.lookup.check_ring_minimum(*object, usage.flag())?;
+        }
         match (key, self.lookup.version_of(permit.partition(), key)) {
             (KeyRef::Object(_), None) => Err(usage.unknown()),
             (KeyRef::Object(object), Some(now)) if Some(now) != before => {

@@ -147,6 +147,9 @@ impl Reads {
         };
         let (objects, more) = self.locate(template, permit).await?.unwrap_or_else(|| {
             let page = self.cx.state.read(|state| {
+                if template.contains_key(&A::RING_SEARCH) {
+                    return self.index.search_rings(permit, after, limits::FOUND_MAX);
+                }
                 let active = |id| {
                     state.content_in(permit.partition(), id).is_some()
                         && state.object(id).is_some_and(|row| may_match(template, row.class, permit))

@@ -6,7 +6,7 @@ use super::word_index::WordIndex;
 use crate::virtual_slot::Entry;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    KeyAlgorithm, LogIndex, MemberId, Name, ObjectClass, ObjectId, PartitionId, TokenCapabilities,
+    KeyAlgorithm, LogIndex, MemberId, ObjectClass, ObjectId, PartitionId, RingName, TokenCapabilities,
 };
 use keyraft_core::escape::shortened;
 use keyraft_core::limits::TEXT_MAX_BYTES;
@@ -67,7 +67,7 @@ pub struct Catalog {
     shapes: BTreeMap<Arc<Shape>, SortedList<(LogIndex, ObjectId)>>,
     /// Of a key ring, it has only the newest version.
     words: WordIndex,
-    rings: BTreeMap<(PartitionId, Name), BTreeSet<(u32, ObjectId)>>,
+    rings: BTreeMap<(PartitionId, RingName), BTreeSet<(u32, ObjectId)>>,
     /// The certificates of each subject in a partition.
     subjects: BTreeMap<Subject, BTreeSet<(UnixMillis, ObjectId)>>,
     /// The last one of each subject, which has replaced the others.
@@ -107,6 +107,8 @@ impl Catalog {
             Some(version) => {
                 self.change_ring((partition, version.ring), |all| all.insert((version.number, id)))
             }
+            // The row of its ring stands for it.
+            None if entry.ring.is_some() => {}
             None => self.words.insert(partition, id, &entry),
         }
     }
@@ -119,6 +121,7 @@ impl Catalog {
                 Some(version) => {
                     self.change_ring((partition, version.ring), |all| all.remove(&(version.number, id)));
                 }
+                None if entry.ring.is_some() => {}
                 None => self.words.remove(partition, id, &entry),
             }
         }
@@ -158,7 +161,7 @@ impl Catalog {
     /// All versions have their rows meanwhile.
     fn change_ring(
         &mut self,
-        ring: (PartitionId, Name),
+        ring: (PartitionId, RingName),
         change: impl FnOnce(&mut BTreeSet<(u32, ObjectId)>) -> bool,
     ) {
         let newest = |versions: &BTreeSet<(u32, ObjectId)>| {
@@ -204,7 +207,7 @@ impl Catalog {
     }
 
     /// Of the key ring of which an object is a version: its name, its number of versions, and the newest `count` of them.
-    pub fn ring_of(&self, id: ObjectId, count: usize) -> Option<(Name, usize, Vec<ObjectId>)> {
+    pub fn ring_of(&self, id: ObjectId, count: usize) -> Option<(RingName, usize, Vec<ObjectId>)> {
         let row = self.rows.get(&id)?;
         let ring = (row.partition, row.entry.as_ref()?.ring_version()?.ring);
         let versions = self.rings.get(&ring)?;

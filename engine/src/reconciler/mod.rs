@@ -39,6 +39,7 @@ mod compare; // updates the index of objects, and plans the steps
 mod import_progress; // the progress, for `status`, `synchronize` and the primary
 mod object_index; // an index of all objects
 mod plan; // compares the state with the token (pure)
+pub(crate) mod ring_index; // the versions and settings of key rings (pure)
 mod sorted_list; // a compact sorted set (pure)
 mod task; // the loop
 mod token_monitor; // detects a token that fails

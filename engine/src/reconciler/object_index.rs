@@ -1,11 +1,13 @@
 //! An index of all objects, so that lists, searches and operations do not have to decrypt envelopes again.
 
 use super::catalog::{Catalog, StoredCertificate};
+use super::ring_index::RingIndex;
 use crate::virtual_slot::Entry;
 use crate::virtual_slot::index::{EntryHasher, Index, Page};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{Attributes, EnvelopeContent, ObjectId, Version};
 use keyraft_policy::Permit;
+use keyraft_policy::key_uses::may_see;
 use keyraft_state::State;
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::sync::Arc;
@@ -16,6 +18,7 @@ pub struct ObjectIndex {
     entries: RwLock<Index>,
     /// It has its own lock, so that diagnostics never delay the use of a key.
     catalog: RwLock<Catalog>,
+    rings: RwLock<RingIndex>,
 }
 
 impl ObjectIndex {
@@ -50,9 +53,18 @@ impl ObjectIndex {
         self.entries.read().lock_counts()
     }
 
-    /// Brings objects up to date in the catalog, after their entries or their rows in the state have changed.
+    /// Brings objects up to date in the catalog and the rings, after their entries or their rows in the state have changed.
     pub fn update_catalog(&self, state: &State, objects: &[ObjectId]) {
         let entries = Vec::from_iter(objects.iter().map(|object| (*object, self.entry(*object))));
+        for (object, entry) in &entries {
+            let partition = state.partitions().placement(*object).partition;
+            let is_active = state.content_in(partition, *object).is_some();
+            let part = entry.as_ref().filter(|entry| is_active && entry.ring.is_some());
+            // Every use of a key reads the rings, so other objects do not lock them.
+            if part.is_some() || self.rings().has(*object) {
+                self.rings.write().set(*object, part.map(|entry| (partition, entry.clone())));
+            }
+        }
         let mut catalog = self.catalog.write();
         entries.into_iter().for_each(|(object, entry)| catalog.update(state, object, entry));
     }
@@ -60,6 +72,11 @@ impl ObjectIndex {
     /// The reconciler waits while this is held.
     pub fn catalog(&self) -> RwLockReadGuard<'_, Catalog> {
         self.catalog.read()
+    }
+
+    /// The reconciler and the uses of keys may wait while this is held.
+    pub(crate) fn rings(&self) -> RwLockReadGuard<'_, RingIndex> {
+        self.rings.read()
     }
 
     /// See [`Catalog::certificates`].
@@ -97,6 +114,14 @@ impl ObjectIndex {
         let is_in_scope = |id| index.entry(id).is_some_and(|entry| permit.finds(entry, wanted.0));
         let accept = |id| (!permit.is_scoped() || is_in_scope(id)) && accept(id);
         index.find_with_terms(wanted, permit.sees_private(), after, count, accept)
+    }
+
+    /// The objects of [`RingIndex::outlines`] that the holder of a permit can see.
+    pub fn search_rings(&self, permit: &Permit<'_>, after: Option<ObjectId>, count: usize) -> Page {
+        let outlines = self.rings().outlines(permit.partition());
+        let is_seen = |id: &ObjectId| self.entry(*id).is_some_and(|entry| may_see(&entry, permit).is_ok());
+        let mut found = outlines.into_iter().filter(|id| Some(*id) > after).filter(is_seen);
+        Page { objects: found.by_ref().take(count).collect(), more: found.next().is_some() }
     }
 
     /// See [`Index::find`].

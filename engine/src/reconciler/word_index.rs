@@ -33,7 +33,7 @@ struct Word {
 impl Word {
     fn all_of(object: ObjectId, entry: &Arc<Entry>) -> impl Iterator<Item = (Rank, Self)> {
         let name = match entry.ring_version() {
-            Some(version) => RING_ID_PREFIX.len()..RING_ID_PREFIX.len() + version.ring.to_string().len(),
+            Some(version) => RING_ID_PREFIX.len()..RING_ID_PREFIX.len() + version.ring.as_str().len(),
             None => 0..entry.label.len(),
         };
         let offset = name.start;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt, ready};
+use keyraft_core::domain::Name;
 use keyraft_protocol::frames::blocking::Pipe;
 use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, Request};
 
@@ -71,6 +72,11 @@ impl Service {
     pub fn key_change_marker(&self) -> Option<u64> {
         self.0.serving.check_may_answer().ok()?;
         self.0.cx.state.settled_keys().map(|index| index.0)
+    }
+
+    /// The JWKS of a key ring that is published, which needs no login and no quorum.
+    pub fn published_jwks(&self, partition: &Name, ring: &str) -> ApiResult<Option<String>> {
+        self.0.objects.published_jwks(partition, ring)
     }
 
     /// True if it executes the uses of keys, or passes them on as a standby member.

@@ -1,6 +1,8 @@
 //! The attributes of each object class, and the types of their values (PKCS#11 v3.2 section 4).
 
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, KeyState, ObjectClass, RSA_NUMBERS};
+use keyraft_core::domain::{
+    AttributeType as A, AttributeValue as V, KeyState, ObjectClass, RSA_NUMBERS, RingRecord,
+};
 use keyraft_core::limits;
 use keyraft_policy::key_dates::is_created_by_kmip;
 use keyraft_policy::object_flags::FLAGS;
@@ -119,7 +121,10 @@ pub(super) fn has_attribute(class: ObjectClass, attribute: A) -> bool {
         }
         ObjectClass::SecretKey => KEY.contains(&attribute) || SECRET.contains(&attribute),
     };
-    own || STORAGE.contains(&attribute) || VENDOR.contains(&attribute) || READ_ONLY.contains(&attribute)
+    own || class.is_resident() && attribute == A::RING
+        || STORAGE.contains(&attribute)
+        || VENDOR.contains(&attribute)
+        || READ_ONLY.contains(&attribute)
 }
 
 /// True if CKA_KEYRAFT_KMIP_ATTRIBUTES may get this value. It is only extended, so a change that is based on an older
@@ -150,6 +155,7 @@ pub(super) fn has_valid_type(attribute: A, value: &V) -> bool {
                 && !inner.values().any(|inner| matches!(inner, V::Template(_))))
         }
         A::STATE => KeyState::of_value(value).is_some(),
+        A::RING => RingRecord::of(&[(attribute, value.clone())].into()).is_some(),
         A::LABEL | A::ID => matches!(value, V::Bytes(text) if text.len() <= limits::TEXT_MAX_BYTES),
         flag if FLAGS.contains(&flag) => matches!(value, V::Bool(_)),
         _ => matches!(value, V::Bytes(bytes) if bytes.len() <= limits::ATTRIBUTE_MAX_BYTES),

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use keyraft_core::domain::mechanism_table::function;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, KeyLock,
-    ObjectClass, ObjectId, RingVersion, TokenCapabilities, UnsupportedReason, Version, WrapAlgorithm,
+    ObjectClass, ObjectId, RingPart, RingRecord, RingVersion, TokenCapabilities, UnsupportedReason, Version,
+    WrapAlgorithm,
 };
 use keyraft_kmip::{IndexEntry, Term};
 use keyraft_policy::key_values::remove_secret_value;
-use keyraft_policy::names::version_of;
 use keyraft_policy::object_flags::{FLAGS, Flags, ObjectFlags};
 
 use super::certificate::Validity;
@@ -29,8 +29,8 @@ pub struct Entry {
     pub version: Version,
     /// The properties that operations need.
     pub traits: ObjectFlags,
-    /// For a public key: CKA_PUBLIC_KEY_INFO.
-    public_key_info: Box<[u8]>,
+    /// For a public key and the version of a key ring: CKA_PUBLIC_KEY_INFO.
+    pub public_key_info: Box<[u8]>,
     /// A sorted list with a hash for each readable attribute that is not boolean, and for each of KMIP's terms.
     hashes: Box<[u64]>,
     /// None if KMIP has never touched it.
@@ -41,15 +41,24 @@ pub struct Entry {
     pub is_wrapped: bool,
     /// See [`key_lock::of`]. The rotation that locks a key changes this within a version.
     pub lock: Option<KeyLock>,
-    is_ring_version: bool,
+    /// None unless it belongs to a version of a key ring.
+    pub ring: Option<Box<RingEntry>>,
     /// None unless it is an X.509 certificate.
     pub validity: Option<Box<Validity>>,
+}
+
+/// What an object is to its key ring.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RingEntry {
+    pub version: RingVersion,
+    pub part: RingPart,
+    pub record: Option<RingRecord>,
 }
 
 impl Entry {
     /// The version of a key ring that it is.
     pub fn ring_version(&self) -> Option<RingVersion> {
-        self.is_ring_version.then(|| RingVersion::of_label(self.algorithm, &self.label))?
+        self.ring.as_ref().filter(|ring| ring.part == RingPart::Key).map(|ring| ring.version.clone())
     }
 
     /// The functions (CKF_) that its usages permit.
@@ -226,12 +235,15 @@ impl EntryHasher {
         hashes.extend(terms.iter().flatten().map(|term| self.hash_term(term)));
         hashes.sort_unstable();
         hashes.dedup();
+        let ring = RingPart::of(record.class, record.algorithm, &record.attributes).map(|(version, part)| {
+            Box::new(RingEntry { version, part, record: RingRecord::of(&record.attributes) })
+        });
         Entry {
             version,
             traits: ObjectFlags::of(record),
-            public_key_info: match record.class {
-                ObjectClass::PublicKey => record.bytes(A::PUBLIC_KEY_INFO).into(),
-                _ => Box::default(),
+            public_key_info: match record.class == ObjectClass::PublicKey || ring.is_some() {
+                true => record.bytes(A::PUBLIC_KEY_INFO).into(),
+                false => Box::default(),
             },
             // A copy has the exact size. Shrinking would leave the rest of the vector as a gap.
             hashes: hashes.as_slice().into(),
@@ -239,7 +251,7 @@ impl EntryHasher {
             bytes: u32::try_from(record.value_bytes()).unwrap_or(u32::MAX),
             is_wrapped: false,
             lock: None,
-            is_ring_version: version_of(record).is_some(),
+            ring,
             validity: Validity::of(record).map(Box::new),
         }
     }

@@ -108,7 +108,10 @@ impl Executor<'_> {
                 client.limit = self.global.deadline_to_generate(*algorithm);
                 self.warnings.extend(generate(client, *algorithm, traits).await?.warnings);
             }
-            Request::CreateRing { ring, protect } => drop(ring.find_or_create(self.global, *protect).await?),
+            Request::CreateRing { ring, spec, protect } => {
+                ring.find_or_create(client, self.global, spec, *protect).await?;
+            }
+            Request::SetRing(ring, change) => drop(ring.configure(client, *change).await?),
             Request::Enroll(enrollment) => self.enroll(enrollment).await?,
             Request::AddClient { name, new, is_for_kmip } => {
                 let (out, options) = (&self.folder(name)?, &CertificateOptions::default());

@@ -4,11 +4,13 @@ use super::file::*;
 use super::plan::{short_name, usages};
 use super::present::{Partition, Present, ring_of};
 use crate::command::key::lookup::label_of;
+use crate::command::key_ring::USUAL_TYPE;
 use crate::command::partition::format_keep_deleted;
 use crate::command::prelude::*;
+use keyraft_client::objects::rings::Listing;
 use keyraft_core::domain::{
     AttributeType as A, CertificateUse, GrantScope, HostConfig, KeyAlgorithm, KeyFingerprint, OPTIONS,
-    OptionValue, Principal, RING_ID_PREFIX, Resource, Server, UNLIMITED, has_usage,
+    OptionValue, Principal, RING_ID_PREFIX, Resource, Server, UNLIMITED, format_rotation, has_usage,
 };
 use keyraft_protocol::GroupSettings;
 
@@ -121,16 +123,12 @@ fn partition(
     };
     let protection = |key: &ObjectRow| contents.protected.contains(&key.object).then_some(true);
     let (mut keys, mut left_out) = (Vec::from_iter(&contents.keys), 0);
+    let mut rings = BTreeMap::<_, Vec<ObjectRow>>::new();
     keys.sort_by_key(|key| label_of(key));
     for namesakes in keys.chunk_by(|a, b| label_of(a) == label_of(b)) {
         let first = namesakes[0];
         if let Some(name) = ring_of(first) {
-            let ring = table.key_rings.entry(name).or_insert(RingTable {
-                generate: Some(false),
-                replaces: None,
-                protected: Some(true),
-            });
-            ring.protected = ring.protected.filter(|_| namesakes.iter().all(|key| protection(key).is_some()));
+            rings.entry(name).or_default().extend(namesakes.iter().copied().cloned());
         } else if let Some((label, declared)) = key(first).filter(|_| namesakes.len() == 1) {
             // Protection implies it, so only an exception is written.
             let audit_uses =
@@ -146,12 +144,33 @@ fn partition(
             left_out += namesakes.len();
         }
     }
+    for (name, rows) in rings {
+        let protected = rows.iter().all(|key| protection(key).is_some()).then_some(true);
+        let declared = ring(&Listing::of(name.clone(), rows));
+        table.key_rings.extend(declared.map(|declared| (name, RingTable { protected, ..declared })));
+    }
     let why = "have no label of their own, or cannot be generated";
     warnings.extend(
         (left_out > 0)
             .then(|| format!("Keys of {} that are left out because they {why}: {left_out}", row.name)),
     );
     table
+}
+
+/// Without what a new ring has anyway. None if only parts of versions are left.
+fn ring(listing: &Listing) -> Option<RingTable> {
+    let (algorithm, settings) = (listing.newest().ok()?.algorithm, listing.settings);
+    Some(RingTable {
+        r#type: (algorithm != USUAL_TYPE).then(|| algorithm.to_string()),
+        rotate_every: Some(settings.rotation_seconds).filter(|seconds| *seconds > 0).map(format_rotation),
+        min_decryption_version: Some(settings.min_decryption_version).filter(|number| *number > 1),
+        min_encryption_version: Some(settings.min_encryption_version).filter(|number| *number > 0),
+        deletion_allowed: settings.deletion_allowed.then_some(true),
+        publish_jwks: settings.publishes_jwks.then_some(true),
+        hmac_keys: settings.has_hmac_keys.then_some(true),
+        generate: Some(false),
+        ..RingTable::default()
+    })
 }
 
 fn key(row: &ObjectRow) -> Option<(String, KeyTable)> {

@@ -3,7 +3,7 @@
 use crate::exit::{CommandError, Exit, Result};
 use crate::output::printable;
 use keyraft_client::toml_file::{self, Lines, TomlError};
-use keyraft_core::domain::Name;
+use keyraft_core::domain::{Name, RingName};
 use keyraft_core::limits::DECLARED_FILE_MAX_BYTES;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -57,7 +57,7 @@ tables! {
         initial_so_pin_file: Option<PathBuf>,
         quotas: Scalars,
         keys: BTreeMap<String, KeyTable>,
-        key_rings: BTreeMap<Name, RingTable>,
+        key_rings: BTreeMap<RingName, RingTable>,
     }
     /// `[partitions.NAME.keys.LABEL]`
     KeyTable {
@@ -75,6 +75,13 @@ tables! {
     }
     /// `[partitions.NAME.key_rings.NAME]`
     RingTable {
+        r#type: Option<String>,
+        rotate_every: Option<String>,
+        min_decryption_version: Option<u32>,
+        min_encryption_version: Option<u32>,
+        deletion_allowed: Option<bool>,
+        publish_jwks: Option<bool>,
+        hmac_keys: Option<bool>,
         generate: Option<bool>,
         replaces: Option<u64>,
         protected: Option<bool>,

@@ -8,8 +8,7 @@ use crate::command::prelude::*;
 use keyraft::operations::Records;
 use keyraft_core::domain::{
     ApprovalRules, AttributeType as A, AttributeValue as V, ClientRole, Feature, GrantScope, KeyFingerprint,
-    ObjectClass, OperatorRole, Principal, RING_ID_PREFIX, Resource, Retired, RingVersion, RuleScope,
-    machine_client,
+    ObjectClass, OperatorRole, Principal, Resource, Retired, RingName, RingPart, RuleScope, machine_client,
 };
 use keyraft_protocol::{ClientRow, GroupSettings, PartitionRow, QuotaRow, RecordedUses};
 use std::collections::BTreeSet;
@@ -198,8 +197,7 @@ impl Contents {
         let labels =
             table.keys.keys().filter_map(|label| Some((A::LABEL, values::label(label).ok()?.into_bytes())));
         let ids = table.keys.values().filter_map(|key| Some((A::ID, parse_id(key.id.as_ref()?).ok()?.0)));
-        let rings =
-            table.key_rings.keys().map(|name| (A::ID, format!("{RING_ID_PREFIX}{name}").into_bytes()));
+        let rings = table.key_rings.keys().map(|name| (A::ID, name.id().into_bytes()));
         // Ids come first, or a key that another run creates in between would seem to have taken its own id.
         for (attribute, value) in ids.chain(rings).chain(labels) {
             let rows = objects.list_with(attribute, &value).await?;
@@ -230,7 +228,7 @@ impl Contents {
     }
 }
 
-/// The ring of which a key is a version.
-pub(super) fn ring_of(row: &ObjectRow) -> Option<Name> {
-    RingVersion::of(row.algorithm, &row.attributes).map(|version| version.ring)
+/// The ring to which a key belongs.
+pub(super) fn ring_of(row: &ObjectRow) -> Option<RingName> {
+    RingPart::of(row.class, row.algorithm, &row.attributes).map(|(version, _)| version.ring)
 }

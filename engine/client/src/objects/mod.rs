@@ -5,17 +5,21 @@
 //! templates and mechanisms that a program would pass to the module, and sends the same requests. So members have one
 //! path for every interface, and a key does not show which one has created it.
 
+mod cipher; // the formats of ciphertexts
 pub mod ecdsa; // the formats of ECDSA signatures
+pub mod jose; // public keys and algorithms as JOSE writes them
 mod management; // what only operators do
 mod mechanism; // mechanisms by name
 pub mod pair; // which two keys form a pair
 mod partitions; // partitions, and protected and deleted objects
+pub mod rings; // named keys with versions
 mod slot_calls; // single functions of PKCS#11, and the steps around them
 mod template; // the templates of new objects
 mod value_leases; // the leases of values, and locks
 mod values; // values by name
 
 pub use crate::session::{Found, SendRequest};
+pub use cipher::{Cipher, is_invalid_ciphertext};
 pub use keyraft_protocol::ObjectRow;
 pub use mechanism::{NamedMechanism, Purpose};
 pub use slot_calls::{SharedSecret, StepSender};

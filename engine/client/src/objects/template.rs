@@ -75,11 +75,7 @@ impl NewObject {
     }
 
     /// The same within a batch, where an imported private key gets its public key.
-    pub(super) fn batch_part(
-        &self,
-        attributes: &Attributes,
-        request: RequestId,
-    ) -> Result<BatchPart, ApiError> {
+    pub fn batch_part(&self, attributes: &Attributes, request: RequestId) -> Result<BatchPart, ApiError> {
         let mut template = self.template(attributes)?;
         if self.class() == ObjectClass::PrivateKey {
             // Applications match the keys of a pair by their common CKA_ID.

@@ -36,6 +36,8 @@ pub enum Feature {
     SuspendedOperators,
     /// An operator can make a protected key unextractable.
     ProtectedRestrictions,
+    /// Key rings have settings, and keys of other types than AES.
+    RingSettings,
     /// Members answer KMIP's Locate from their index.
     KmipSearches,
     /// The group records where its clients come from, takes more of them, and lists their records in pages.
@@ -64,7 +66,7 @@ impl Feature {
             Self::Finality | Self::GuardedValues | Self::Leases => 9,
             Self::Retirements | Self::SecretReports => 9,
             Self::SuspendedClients | Self::OwnRevisions => 9,
-            Self::KeyUses => 9,
+            Self::KeyUses | Self::RingSettings => 9,
             Self::SuspendedOperators | Self::ProtectedRestrictions | Self::KmipSearches => 9,
             Self::FormerAuditLogs => 9,
             Self::AccessTokens => 9,

@@ -74,7 +74,7 @@ pub use member::{MemberInfo, Residency, TokenCapabilities, TokenIdentity, Unsupp
 pub use name::{ApplicationName, BadName, Name};
 pub use object::{
     ContentKey, Envelope, EnvelopeContent, ForeignObject, KeyFingerprint, KeyLock, KeyState, NoFingerprint,
-    RING_ID_PREFIX, RingVersion, Tombstone, Unlocked, WrapAlgorithm, WrappedKey,
+    Tombstone, Unlocked, WrapAlgorithm, WrappedKey,
 };
 pub use operation::{SessionObjectId, UseCounts, UseKind, digest_info, is_indeterminate};
 pub use option_table::{OPTIONS, OptionInfo, OptionValue};
@@ -84,6 +84,10 @@ pub use options::{
 };
 pub use partition::{ClientRole, PartitionChange, PartitionId, PartitionSettings};
 pub use places::{Place, Places};
+pub use ring::{
+    BadRingName, RING_ID_PREFIX, RingChange, RingName, RingPart, RingRecord, RingSettings, RingVersion,
+    format_rotation, ring_usage,
+};
 pub use scope::{GrantScope, ScopeKind, ScopeOperation};
 pub use smk::{
     CeremonyId, CeremonyPurpose, LockedSmk, LockedSmkId, Receiver, Recipient, RotationInterval,

@@ -282,6 +282,20 @@ pub const COUNTED_VERSIONS_MAX: usize = 4096;
 /// The pause after a member has sent counts to the primary, or has failed to.
 pub const USE_REPORT_PAUSE: Duration = Duration::from_secs(1);
 
+// Limits of key rings.
+
+/// The length of a ring's name.
+pub const RING_NAME_MAX_BYTES: usize = 128;
+/// The versions of a ring that are not retired.
+pub const RING_VERSIONS_MAX: usize = 10_000;
+/// The period after which a ring rotates by itself, seconds: an hour to a hundred years.
+pub const RING_ROTATION_SECONDS: RangeInclusive<u64> = 3600..=36_500 * 86_400;
+/// For how long a verifier may keep a published JWKS.
+pub const JWKS_CACHE_LIFE: Duration = Duration::from_secs(300);
+/// For how long a new version is in a published JWKS before it signs. Many verifiers keep a JWKS for ten minutes, whatever
+/// they are told.
+pub const JWKS_LEAD_TIME: Duration = Duration::from_secs(900);
+
 // Limits of the scrub, which verifies a member's envelopes and the copies in its token.
 
 /// The time from the end of a scrub to the beginning of the next one.

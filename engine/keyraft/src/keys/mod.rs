@@ -11,7 +11,7 @@
 //! Labels are not unique in PKCS#11. `find_or_generate` still gives simultaneous callers the same key, because its creation
 //! carries a condition that the primary checks: no object has got this label since the search.
 
-pub(crate) mod ciphers; // encryption and encapsulation
+mod ciphers; // encryption and encapsulation
 mod creation; // generates, imports and finds keys
 pub(crate) mod key;
 pub(crate) mod key_spec;
@@ -20,5 +20,4 @@ pub(crate) mod mechanism;
 mod signatures; // signatures and public keys
 pub(crate) mod wrapping; // wraps, unwraps and derives keys
 
-pub(crate) use ciphers::check_associated_data;
 pub(crate) use key::Key;

@@ -6,7 +6,7 @@ use crate::{CallInfo, Change, GuardedCall, Principal};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::Feature::Base;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyLock, ObjectId,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, KeyLock, ObjectId, RingChange,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -65,7 +65,18 @@ pub struct DeletedObject {
     pub until: UnixMillis,
 }
 
-/// The change of attributes that `key restrict` makes. An operator may also make it to a protected key.
+/// The change of attributes that `key restrict` makes.
 pub fn unextractable() -> Attributes {
     [(A::SENSITIVE, V::Bool(true)), (A::EXTRACTABLE, V::Bool(false))].into()
+}
+
+/// True for the changes that an operator may make to a protected key. Unprotecting it first would expose it to deletion and
+/// to namesakes.
+pub fn may_change_protected(change: &Attributes) -> bool {
+    *change == unextractable() || RingChange::of(change).is_some()
+}
+
+/// True for a change of attributes whose finality an operator has to learn.
+pub(crate) fn is_revocation(change: &Attributes) -> bool {
+    *change == unextractable() || RingChange::of(change).is_some_and(|change| change.may_restrict())
 }

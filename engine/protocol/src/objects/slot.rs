@@ -4,15 +4,16 @@
 
 use crate::declaration::requests;
 use crate::objects::call::{alteration, query, setting, usage};
+use crate::objects::key_management::is_revocation;
 use crate::{
     BatchPart, CallInfo, CallRoute, Change, ClientRequest, CreateMethod, DeletedObject, GuardedCall, InDoubt,
     KeyLocks, KeyManagement, Persistence, Role, SecretBytes, StreamId, StreamStep, Ticket, TopologyHint,
-    ValueAnswer, ValueCall, unextractable,
+    ValueAnswer, ValueCall,
 };
 use cryptoki_sys::{
     CKF_DECAPSULATE, CKF_DERIVE, CKF_ENCAPSULATE, CKF_UNWRAP, CKF_WRAP, CKM_SLH_DSA_KEY_PAIR_GEN,
 };
-use keyraft_core::domain::Feature::{Base, KeyUses, KmipSearches};
+use keyraft_core::domain::Feature::{Base, KeyUses, KmipSearches, RingSettings};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType, AttributeValue, Attributes, ClientRole, Envelope, Generation, GroupId,
     KeyAlgorithm, KeyFingerprint, LogIndex, LoginMethod, Mechanism, MechanismInfo, MemberId, Name, ObjectId,
@@ -77,7 +78,8 @@ requests! {
             let find = if template.keys().any(|attribute| attribute.is_secret_part()) { usage } else { query };
             // A member of release 0.3.0 would find nothing.
             let is_by_index = template.contains_key(&AttributeType::KMIP_SEARCH);
-            if is_by_index { find(KmipSearches).during_upgrade() } else { find(Base) }
+            let feature = if template.contains_key(&AttributeType::RING_SEARCH) { RingSettings } else { Base };
+            if is_by_index { find(KmipSearches).during_upgrade() } else { find(feature) }
         };
 
         /// The readable attributes of an object of the group.
@@ -105,10 +107,11 @@ requests! {
             key: KeyRef,
             attributes: Attributes,
         } => match key {
+            KeyRef::Object(_) if attributes.contains_key(&AttributeType::RING_CHANGE) => alteration(RingSettings),
             KeyRef::Object(_) => alteration(Base),
             KeyRef::Session { .. } => usage(Base),
         }
-        .revoking((*attributes == unextractable()).then_some(*change))
+        .revoking(is_revocation(attributes).then_some(*change))
         .guarded([Some(key), None], GuardedCall::Modify(attributes));
 
         /// C_DestroyObject for an object of the group.

@@ -9,7 +9,7 @@ use data_encoding::HEXLOWER;
 use keyraft_core::domain::input_lengths::mac_bytes;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, ManagementChange, Mechanism, Name, ObjectId, PartitionChange, PartitionId,
-    UseKind, pkcs11_names,
+    RingChange, UseKind, pkcs11_names,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_owner;
@@ -237,6 +237,10 @@ fn describe_slot_request(request: &SlotRequest, uses: bool) -> Description {
                     class,
                     record.with_detail(format!("to client:{client}")).with("client", client),
                 ));
+            }
+            if let Some(change) = RingChange::of(attributes) {
+                let (class, record) = with_keys(class, "key-ring set", &[key])?;
+                return Some((class, record.with_detail(change.to_string())));
             }
             let (class, record) = with_keys(class, "set-attributes", &[key])?;
             let shown = attributes.iter().take(limits::AUDIT_TEXT_MAX_BYTES);

@@ -9,7 +9,7 @@ use crate::virtual_slot::{key_lock, kmip_change, template, visible};
 use cryptoki_sys::{CKR_OBJECT_HANDLE_INVALID, CKR_TEMPLATE_INCONSISTENT};
 use keyraft_core::domain::{
     ApplicationName, AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey,
-    EnvelopeContent, Feature, Generation, ObjectId, Version, WrapAlgorithm,
+    EnvelopeContent, Feature, Generation, ObjectId, RingChange, Version, WrapAlgorithm,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{may_change, may_touch};
@@ -17,7 +17,7 @@ use keyraft_policy::names::{Claim, Origin, version_of};
 use keyraft_policy::{ObjectFlags, Permit, key_owner, usages};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Change, CompareAndSet, Condition, CreatedObject, FailureKind, KeyRef,
-    SlotAnswer, SlotRequest, unextractable,
+    SlotAnswer, SlotRequest, may_change_protected,
 };
 use keyraft_state::{Command, CommandResult, ObjectChange, Rejection, RequestContext, RequestState};
 use std::collections::BTreeMap;
@@ -42,6 +42,11 @@ fn unexpected_state(state: &RequestState) -> ApiError {
         RequestState::Rejected(rejection) => rejection_failure(rejection),
         _ => ApiError::new(FailureKind::Expired, "the request id was used for another change"),
     }
+}
+
+/// The empty change precedes a deletion, whose approval covers only restrictions.
+fn restricts_ring(attributes: &Attributes) -> bool {
+    RingChange::of(attributes).is_some_and(|change| change.is_empty() || change.may_restrict())
 }
 
 impl Objects {
@@ -122,17 +127,16 @@ impl Objects {
         }
     }
 
-    /// Takes a usage from a key in the name of a caller, because no approval rule restricts an application. One that has not
+    /// Changes an attribute of a key in the name of a caller, because no approval rule restricts an application. One that has not
     /// logged in as the user, as for C_InitToken, acts as an operator. Runs at the primary.
-    pub(super) async fn remove_usage(
+    pub(super) async fn change_on_behalf(
         &self,
         permit: &Permit<'_>,
         object: ObjectId,
-        usage: A,
+        attribute: (A, V),
     ) -> ApiResult<()> {
         let change = Change { request: self.cx.own_request()?, watermark: 0 };
-        let (attributes, operator) =
-            ([(usage, V::Bool(false))].into(), self.permits.of_operator(permit.partition())?);
+        let (attributes, operator) = ([attribute].into(), self.permits.of_operator(permit.partition())?);
         let permit = if permit.sees_private() { permit } else { &operator };
         let until = self.cx.clock.now() + limits::OVERALL;
         self.set_object_attributes(change, object, &attributes, permit, until).await.map(drop)
@@ -196,10 +200,10 @@ impl Objects {
             .then(|| Condition { unused: [(A::LABEL, name.clone())].into(), except: [swap.object].into() })
     }
 
-    /// True for `key restrict` of a protected key. Unprotecting it first would expose it to deletion and to namesakes.
+    /// True for `key restrict` and `key-ring set` with a protected key.
     fn restricts_protected_key(&self, swap: &Swap<'_>, permit: &Permit<'_>) -> bool {
         permit.is_operator()
-            && *swap.attributes == unextractable()
+            && may_change_protected(swap.attributes)
             && self.cx.supports(Feature::ProtectedRestrictions)
             && self.cx.state.read(|state| state.partitions().placement(swap.object).protected)
     }
@@ -219,6 +223,11 @@ impl Objects {
             let change = Change { request: request.id, watermark: request.watermark };
             let released = Box::pin(self.release_key(permit, change, name, old, client, swap.until));
             (self.cx.run_until(swap.until, released).await?, false)
+        } else if let Some(change) = RingChange::of(swap.attributes) {
+            may_change(&old.record, swap.attributes, permit)?;
+            let changed = Box::pin(self.with_ring_change(permit.partition(), &old.record, change));
+            // A record has a few bytes, and no quota keeps a minimum from being raised.
+            (key_lock::with_record(&old, self.cx.run_until(swap.until, changed).await?)?, false)
         } else {
             may_change(&old.record, swap.attributes, permit)?;
             let record = kmip_change::apply(&old.record, swap.attributes, permit.role(), permit.now())?;
@@ -266,7 +275,10 @@ impl Objects {
             let locks = !was_locked && content.locked_smk().is_some();
             let change = if self.restricts_protected_key(swap, permit) {
                 ObjectChange::RestrictProtected { object, locks }
-            } else if locks || usages::permits_less(&before, &content.record) {
+            } else if locks
+                || usages::permits_less(&before, &content.record)
+                || restricts_ring(swap.attributes)
+            {
                 ObjectChange::Restrict { object, locks }
             } else {
                 ObjectChange::Replace(object)

@@ -9,7 +9,7 @@ use keyraft_custody::envelope;
 use keyraft_policy::{Caller, Permit};
 use keyraft_protocol::{
     Adoption, Answer, ApiError, ApiResult, Change, Condition, CreateMethod, CreatedObject, FailureKind,
-    KeyRef, Persistence, SlotAnswer, SlotCall,
+    KeyRef, Persistence, SlotAnswer, SlotCall, SlotRequest,
 };
 use std::time::Instant;
 
@@ -33,6 +33,11 @@ impl Objects {
         let ids = match self.cx.repeated(&context)? {
             Some(state) => self.creation.created(change.request, state).await?,
             None => {
+                let completed = self.cx.run_until(until, Box::pin(self.with_ring_records(call))).await?;
+                let (call, by) = match &completed {
+                    Some(call @ SlotCall { request: SlotRequest::Create { by, .. }, .. }) => (call, &**by),
+                    _ => (call, by),
+                };
                 let (source, condition) = match by {
                     CreateMethod::Batch(batch) => (
                         self.cx.run_until(until, Box::pin(self.planner.plan_batch(batch, permit))).await?,

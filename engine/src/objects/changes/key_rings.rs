@@ -1,5 +1,8 @@
 //! What members do for key rings, whichever interface a caller uses. A ring's versions are ordinary keys, and its
-//! newest one encrypts if it has CKA_ENCRYPT. So a version loses that before it can become the newest again.
+//! newest one encrypts or signs if it has that usage. So a version loses the usage before it can become the newest again.
+//!
+//! The primary gives each new version its date, the ring's settings and its HMAC key, and passes the settings on before the
+//! version that has them leaves. So they survive programs that know nothing of them.
 //!
 //! Members also report their counts of encryptions to the primary, which rotates a ring whose newest version is used
 //! up.
@@ -7,23 +10,25 @@
 use crate::context::{calls, internal};
 use crate::objects::Objects;
 use crate::objects::call::by_operator;
+use crate::objects::creation::plan::origin_of;
 use crate::objects::names::Ring;
 use crate::transport::random_bytes;
-use cryptoki_sys::CKM_AES_KEY_GEN;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use keyraft_client::objects::NewObject;
+use keyraft_client::objects::rings::hmac_key_template;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature, KeyAlgorithm, Mechanism,
-    ObjectId, PartitionId, RingVersion, UseCounts,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature, KeyAlgorithm, Name,
+    ObjectId, PartitionId, RingChange, RingRecord, RingVersion, UseCounts, ring_usage,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::Permit;
-use keyraft_policy::names::version_of;
+use keyraft_policy::names::{Origin, usage_in_ring, version_of};
 use keyraft_policy::object_flags::FLAGS;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Batch, BatchPart, Change, Condition, CreateMethod, FailureKind, Persistence,
-    RetryAdvice, SlotAnswer, SlotRequest,
+    RetryAdvice, SlotAnswer, SlotCall, SlotRequest,
 };
 use keyraft_state::RotationChange;
 use std::sync::Arc;
@@ -31,18 +36,126 @@ use tracing::{debug, warn};
 
 /// The flags that only a token sets, or that only the security officer may.
 const NOT_INHERITED: [A; 4] = [A::LOCAL, A::NEVER_EXTRACTABLE, A::ALWAYS_SENSITIVE, A::TRUSTED];
+/// The type of a version's separate HMAC key.
+const HMAC_KEY: KeyAlgorithm = KeyAlgorithm::GenericSecret { bytes: 32 };
 
 /// The template of a version that is like its predecessor.
-fn successor_template(predecessor: &AttributeRecord, bits: u16, next: &RingVersion) -> Attributes {
+fn successor_template(predecessor: &AttributeRecord, next: &RingVersion) -> Attributes {
     let mut template = predecessor.attributes.clone();
-    template.retain(|name, _| FLAGS.contains(name) && !NOT_INHERITED.contains(name));
-    template.extend([
-        (A::TOKEN, V::Bool(true)),
-        (A::VALUE_LEN, V::Number(u64::from(bits / 8))),
-        (A::LABEL, V::Bytes(next.label().into())),
-        (A::ID, V::Bytes(next.id().into())),
-    ]);
+    template.retain(|name, _| *name == A::RING || FLAGS.contains(name) && !NOT_INHERITED.contains(name));
+    template.extend([(A::LABEL, V::Bytes(next.label().into())), (A::ID, V::Bytes(next.id().into()))]);
     template
+}
+
+/// The templates that can be those of secret or private keys. A copy cannot choose its record.
+fn key_templates(by: &mut CreateMethod) -> Vec<&mut Attributes> {
+    use {BatchPart as P, CreateMethod as C};
+    match by {
+        C::Generate { template, .. } | C::GeneratePair { private: template, .. } | C::Create { template } => {
+            vec![template]
+        }
+        C::Unwrap { template, .. } | C::Derive { template, .. } => vec![template],
+        C::Encapsulate { template, .. } | C::Decapsulate { template, .. } => vec![template],
+        C::Copy { .. } => Vec::new(),
+        C::Batch(batch) => Vec::from_iter(batch.parts.iter_mut().map(|part| match part {
+            P::Generate(_, template) | P::Create(template) => template,
+            P::GeneratePair { private, .. } | P::CreatePair { private, .. } => private,
+        })),
+    }
+}
+
+/// The version that a template makes, and its type, though not necessarily its size.
+fn planned_version(template: &Attributes, mechanism: Option<u64>) -> Option<(RingVersion, KeyAlgorithm)> {
+    let (version, _) = RingVersion::named_by(template).filter(|(_, is_hmac_key)| !is_hmac_key)?;
+    let algorithm = match template.get(&A::KEY_TYPE) {
+        Some(V::Number(key_type)) => KeyAlgorithm::of_type(*key_type)?,
+        _ => KeyAlgorithm::supported().find(|key| Some(key.generator()) == mechanism).unwrap_or(HMAC_KEY),
+    };
+    (ring_usage(algorithm) == A::ENCRYPT || template.contains_key(&A::RING)).then_some((version, algorithm))
+}
+
+fn refused(why: impl std::fmt::Display) -> ApiError {
+    ApiError::new(FailureKind::Refused, why)
+}
+
+impl Objects {
+    /// The same creation with the records and the HMAC key of the versions in it. None if it has no version. A creation
+    /// needs no approval, so only the first version of a ring chooses the settings. Runs at the primary.
+    pub(super) async fn with_ring_records(&self, call: &SlotCall) -> ApiResult<Option<SlotCall>> {
+        let (mut call, mechanism, partition) = (call.clone(), call.request.mechanism(), call.partition());
+        let SlotRequest::Create { by, change, .. } = &mut call.request else { return Ok(None) };
+        let (is_generated, mut last) = (matches!(origin_of(by), Origin::Generated), None);
+        for template in key_templates(by) {
+            let Some((version, algorithm)) = planned_version(template, mechanism) else { continue };
+            match self.cx.state.read(|state| state.require(Feature::RingSettings)) {
+                Ok(()) if last.is_none() => _ = self.quorum.wait_read_index_with_retry().await?,
+                Ok(()) => {}
+                Err(_) if !template.contains_key(&A::RING) => continue,
+                Err(missing) => {
+                    return Err(refused(format!("this key ring needs {missing}: upgrade all members")));
+                }
+            }
+            let given = RingRecord::of(template).unwrap_or_default();
+            let existing =
+                self.lookup.read_rings(|rings| Some(rings.get(partition, &version.ring)?.latest()));
+            if existing.is_none() {
+                given.settings.check(algorithm).map_err(refused)?;
+            }
+            let record = RingRecord {
+                created: given.created.filter(|_| !is_generated).or(Some(self.cx.clock.unix())),
+                is_announced: is_generated && existing.is_some_and(|ring| ring.settings.publishes_jwks),
+                ..existing.unwrap_or(RingRecord { revision: 0, ..given })
+            };
+            template.extend([record.attribute()]);
+            last = Some((version, record.settings.gives_hmac_key(algorithm)));
+        }
+        if let (Some((version, true)), CreateMethod::Batch(Batch { parts, .. })) = (&last, &mut **by)
+            && is_generated
+            && parts.len() == 1
+        {
+            parts.push(
+                NewObject::Generated(HMAC_KEY).batch_part(&hmac_key_template(version), change.request)?,
+            );
+        }
+        Ok(last.map(|_| call))
+    }
+
+    /// The record of a version that takes over the changed settings of its ring. Runs at the primary.
+    pub(super) async fn with_ring_change(
+        &self,
+        partition: PartitionId,
+        old: &AttributeRecord,
+        change: RingChange,
+    ) -> ApiResult<AttributeRecord> {
+        let no_version = || refused("the key is no version of a key ring, so it has no such settings");
+        let version = version_of(old).ok_or_else(no_version)?;
+        self.quorum.wait_read_index_with_retry().await?;
+        let ring = self.lookup.read_rings(|rings| {
+            let ring = rings.get(partition, &version.ring)?;
+            let (_, newest) = ring.newest()?;
+            Some((ring.latest(), newest.algorithm?, newest.ring_version()?.number))
+        });
+        let (latest, algorithm, newest) = ring.ok_or_else(no_version)?;
+        let record = RingRecord {
+            revision: latest.revision.saturating_add(1),
+            settings: change.apply(latest.settings, algorithm, newest).map_err(refused)?,
+            ..RingRecord::of(&old.attributes).unwrap_or_default()
+        };
+        let mut new = old.clone();
+        new.attributes.extend([record.attribute()]);
+        Ok(new)
+    }
+
+    /// The JWKS of a ring for anybody, from this member's own state. None both if the ring does not exist and if it is not
+    /// published.
+    pub fn published_jwks(&self, partition: &Name, ring: &str) -> ApiResult<Option<String>> {
+        self.serving.check_may_answer()?;
+        let partition =
+            self.cx.state.read(|state| state.partitions().named(partition).ok().map(|(id, _)| id));
+        Ok(self
+            .lookup
+            .read_rings(|rings| Some(rings.get(partition?, &ring.parse().ok()?)?.published_jwks()?.into())))
+    }
 }
 
 impl Objects {
@@ -71,65 +184,79 @@ impl Objects {
             let record = self.record_if_changeable(partition, object, is_forced);
             let Some(version) = record.as_ref().and_then(version_of) else { return Ok(()) };
             let Ring { versions, .. } = self.names.ring_of(partition, &version).await?;
-            let Some((earlier, id)) = versions.iter().rfind(|(other, _)| *other < version) else {
-                return Ok(());
-            };
-            if !self.lookup.has_flag(*id, A::ENCRYPT) {
-                return Ok(());
-            }
-            let is_newest = versions.last().is_some_and(|(_, newest)| *newest == object);
-            match self.remove_usage(permit, *id, A::ENCRYPT).await {
-                Err(failure) if failure.retry_advice() != RetryAdvice::Fail => Err(failure),
-                Err(failure) if is_newest && !failure.is_not_found() => {
-                    let text = format!(
-                        "'{}' is the newest version of its key ring, and '{}' would encrypt again, because it cannot \
-                         be changed ({failure}): run 'keyraft key-ring rotate {}' first",
-                        version.label(),
-                        earlier.label(),
-                        version.ring
-                    );
-                    Err(ApiError::new(FailureKind::Refused, text))
+            let earlier = versions.iter().rfind(|(other, _)| *other < version);
+            let usage = record.as_ref().map_or(A::ENCRYPT, usage_in_ring);
+            let disable = earlier.filter(|(_, id)| self.lookup.has_flag(*id, usage)).map(|earlier| {
+                let is_newest = versions.last().is_some_and(|(_, newest)| *newest == object);
+                (earlier, (usage, V::Bool(false)), is_newest.then_some("would take its place"))
+            });
+            let has_settings = self.lookup.read_rings(|rings| {
+                rings
+                    .get(partition, &version.ring)
+                    .is_some_and(|ring| ring.settings_without(object) != ring.latest().settings)
+            });
+            let heir = versions.iter().rfind(|(_, other)| has_settings && *other != object);
+            let hand_over =
+                heir.map(|heir| (heir, RingChange::default().attribute(), Some("would lack the settings")));
+            for step in [hand_over, disable] {
+                let Some(((other, id), change, danger)) = step else { continue };
+                match (self.change_on_behalf(permit, *id, change).await, danger) {
+                    (Err(failure), _) if failure.retry_advice() != RetryAdvice::Fail => return Err(failure),
+                    (Err(failure), Some(danger)) if !failure.is_not_found() => {
+                        let (label, other, ring) = (version.label(), other.label(), &version.ring);
+                        return Err(refused(format!(
+                            "'{label}' is the newest version of its key ring, and '{other}' {danger}, because it cannot be \
+                             changed ({failure}): run 'keyraft key-ring rotate {ring}' first"
+                        )));
+                    }
+                    _ => {}
                 }
-                _ => Ok(()),
             }
+            Ok(())
         };
         prevent.boxed()
     }
 
-    /// Adds a version like this one, unless its ring has a later one. A protected ring gains no extractable one.
-    async fn rotate_ring(&self, object: ObjectId) -> ApiResult<()> {
+    /// Adds a version like this one, unless its ring has a later one. A protected ring gains no extractable one. The audit
+    /// log gets the reason, which is a sentence about the object.
+    pub(super) async fn rotate_ring(&self, object: ObjectId, reason: &str) -> ApiResult<()> {
         let placement = self.cx.state.read(|state| state.partitions().placement(object));
         let Some(name) = self.cx.active_content(placement.partition, object) else { return Ok(()) };
         let record = self.keyring.record(name)?;
-        let (Some(version), Some(KeyAlgorithm::Aes { bits })) = (version_of(&record), record.algorithm)
-        else {
-            return Ok(());
-        };
+        let (Some(version), Some(algorithm)) = (version_of(&record), record.algorithm) else { return Ok(()) };
         let Ring { objects, versions } = self.names.ring_of(placement.partition, &version).await?;
-        if versions.last().is_none_or(|(_, newest)| *newest != object) || !record.flag(A::ENCRYPT) {
+        if versions.last().is_none_or(|(_, newest)| *newest != object) {
             return Ok(());
         }
-        let last_number = || ApiError::new(FailureKind::Refused, "it has the last number: use a new ring");
-        let number = version.number.checked_add(1).ok_or_else(last_number)?;
+        if !record.flag(ring_usage(algorithm)) {
+            return Err(refused(
+                "its newest version was deleted: restore that, or run 'keyraft key-ring rotate'",
+            ));
+        }
+        let number = version.number.checked_add(1).filter(|_| versions.len() < limits::RING_VERSIONS_MAX);
+        let number = number.ok_or_else(|| {
+            refused("it has the most versions, or the last number: retire some, or use a new ring")
+        })?;
         let next =
             RingVersion { number, random: u64::from_be_bytes(random_bytes().map_err(internal)?), ..version };
-        let mut template = successor_template(&record, bits, &next);
-        if self.names.is_in_protected_ring(placement.partition, &record) {
+        let mut template = successor_template(&record, &next);
+        if !record.flag(A::EXTRACTABLE) || self.names.is_in_protected_ring(placement.partition, &record) {
             template.extend([(A::SENSITIVE, V::Bool(true)), (A::EXTRACTABLE, V::Bool(false))]);
         }
-        let key = BatchPart::Generate(Mechanism::plain(CKM_AES_KEY_GEN), template);
+        let change = Change { request: self.cx.own_request()?, watermark: 0 };
+        let key = NewObject::Generated(algorithm).batch_part(&template, change.request)?;
         // Programs that rotate at the same time get one version, as among themselves.
         let condition = Condition { unused: [(A::ID, next.id().into())].into(), except: objects };
         let request = SlotRequest::Create {
-            change: Change { request: self.cx.own_request()?, watermark: 0 },
+            change,
             keep: Persistence::Replicated,
             by: Box::new(CreateMethod::Batch(Batch { parts: vec![key], condition })),
         };
         if let Answer::Slot(reply) = self.slot_here(&by_operator(placement.partition, request)).await?
             && matches!(reply.answer, SlotAnswer::Created(created) if !created.is_empty())
         {
-            let (label, uses) = (next.label(), limits::GCM_USES_MAX);
-            let detail = format!("'{label}' follows object {object}, which has encrypted about {uses} times");
+            let label = next.label();
+            let detail = format!("'{label}' follows object {object}, which {reason}");
             self.audit.audit_event("key-ring rotate", detail, &[("label", &label)]);
         }
         Ok(())
@@ -167,7 +294,8 @@ impl Objects {
         self.rotation.propose_rotation(RotationChange::CountUses(counts)).await?;
         self.cx.state.read(|state| versions.retain(|object| state.is_version_used_up(*object)));
         for object in versions {
-            if let Err(failure) = self.rotate_ring(object).boxed().await {
+            let reason = format!("has encrypted about {} times", limits::GCM_USES_MAX);
+            if let Err(failure) = self.rotate_ring(object, &reason).boxed().await {
                 warn!(
                     code = Event::RotationDelayed.code(), %object, %failure,
                     "a key ring was not rotated, although its newest version has encrypted as much as it may"

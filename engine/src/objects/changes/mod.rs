@@ -6,3 +6,4 @@ mod create; // creates objects
 mod delete; // deletes and restores objects
 mod key_rings; // keeps the newest version of a ring the one that encrypts
 mod partitions; // checks moves and protections
+mod ring_schedule; // rotates key rings by their schedules

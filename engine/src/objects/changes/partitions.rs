@@ -3,9 +3,9 @@
 
 use crate::context::rejection_failure;
 use crate::objects::Objects;
-use keyraft_core::domain::{AttributeType as A, ManagementChange, ObjectId, PartitionChange, PartitionId};
+use keyraft_core::domain::{AttributeValue as V, ManagementChange, ObjectId, PartitionChange, PartitionId};
 use keyraft_core::limits;
-use keyraft_policy::names::Origin;
+use keyraft_policy::names::{Origin, usage_in_ring};
 use keyraft_protocol::{ApiResult, ManagementRequest};
 use keyraft_state::{PartitionRejection, Rejection};
 use tokio::sync::MutexGuard;
@@ -65,7 +65,7 @@ impl Objects {
             if let Some(record) = self.record_if_changeable(from, *object, false)
                 && self.names.is_superseded(to, &record, false).await?
             {
-                self.remove_usage(permit, *object, A::ENCRYPT).await?;
+                self.change_on_behalf(permit, *object, (usage_in_ring(&record), V::Bool(false))).await?;
             }
         }
         Ok(())

@@ -13,13 +13,13 @@ use std::time::Instant;
 
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeType, AttributeValue as V, AttributeValue, Attributes,
-    ContentKey, EnvelopeContent, FipsMixed, Generation, KeyAlgorithm, LockedSmk, MemberId, ObjectClass,
-    ObjectId, PartitionId, RequestId, WeakKeys, fips,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
+    FipsMixed, Generation, KeyAlgorithm, LockedSmk, MemberId, ObjectClass, ObjectId, PartitionId, RequestId,
+    WeakKeys, fips,
 };
 use keyraft_core::events::Event;
 use keyraft_core::limits;
-use keyraft_policy::names::Origin;
+use keyraft_policy::names::{Origin, usage_in_ring};
 use keyraft_policy::{Permit, key_owner};
 use keyraft_protocol::{ApiError, ApiResult, Condition, CreatedObject, FailureKind, KeyRef};
 use keyraft_state::command::{FIRST_VERSION, RequestContext};
@@ -394,12 +394,14 @@ impl Creation {
             let was_deleted = matches!(source, ObjectSource::Kept(_));
             for EnvelopeContent { record, .. } in &mut created {
                 if Box::pin(self.names.is_superseded(permit.partition(), record, was_deleted)).await? {
-                    record.attributes.insert(AttributeType::ENCRYPT, AttributeValue::Bool(false));
+                    let usage = usage_in_ring(record);
+                    record.attributes.insert(usage, V::Bool(false));
                 }
             }
         }
         let mut names = Ok(());
         for content in &created {
+            let origin = origin.among(&content.record, &created);
             names = names.and(self.names.check(content, origin, permit).await);
         }
         let is_version =

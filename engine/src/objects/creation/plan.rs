@@ -10,7 +10,7 @@ use cryptoki_sys::{
 };
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
-    Generation, KeyAlgorithm, Mechanism, MlKem, ObjectClass, ObjectId,
+    Generation, KeyAlgorithm, Mechanism, MlKem, ObjectClass, ObjectId, RingVersion,
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{KeyUsage, check_trusted, may_see_private, may_touch, may_unwrap, may_use};
@@ -330,8 +330,10 @@ fn check_form(Batch { parts, condition }: &Batch) -> Result<(), String> {
     if !(1..=max).contains(&count) {
         return Err(format!("these are {count} objects, and 1 to {max} can be created together: split them"));
     }
-    // The time limits are those for one key.
-    if parts.len() > 1 && parts.iter().any(|part| part.mechanism().is_some()) {
+    // The time limits are those for one key. The HMAC key of a ring's version takes no time beside it.
+    let is_with_hmac_key = matches!(&parts[..], [version, BatchPart::Generate(_, template)]
+        if version.mechanism().is_some() && RingVersion::named_by(template).is_some_and(|(_, is_hmac_key)| is_hmac_key));
+    if parts.len() > 1 && !is_with_hmac_key && parts.iter().any(|part| part.mechanism().is_some()) {
         return Err("a generated key cannot be created together with other objects".into());
     }
     // A search for an empty value reads the whole index, so there must be few of them.

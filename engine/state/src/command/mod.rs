@@ -307,7 +307,7 @@ pub enum ObjectChange {
         objects: Vec<NewObject>,
         protected: bool,
     },
-    /// Like Restrict, for a protected key that an operator makes unextractable.
+    /// Like Restrict, for a protected key that an operator makes unextractable, or whose key ring it configures.
     RestrictProtected {
         object: NewObject,
         /// True if it is locked, and the last one was not.

@@ -135,7 +135,8 @@ impl ObjectWriter<'_> {
         Ok(effects)
     }
 
-    /// Only the primary can see that the new version differs in nothing else than being unextractable.
+    /// Only the primary can see that the new version differs in nothing else than being unextractable, or in the
+    /// settings of its key ring.
     fn restrict_protected(&mut self, object: NewObject, locks: bool) -> Applied {
         let id = object.content.object;
         self.check_next_version(&object)?;

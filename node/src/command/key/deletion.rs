@@ -75,7 +75,7 @@ impl Action for KeyDelete {
                 eprintln!("{} {outcome}", describe_object(row));
                 if let Some(RingVersion { ring, .. }) = RingVersion::of(row.algorithm, &row.attributes) {
                     eprintln!(
-                        "if that was its newest version, the key ring '{ring}' encrypts nothing until you run 'keyraft \
+                        "if that was its newest version, the key ring '{ring}' signs or encrypts nothing until you run 'keyraft \
                          key-ring rotate {ring}'"
                     );
                 }

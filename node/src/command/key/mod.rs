@@ -14,7 +14,7 @@ pub(crate) mod operations; // what the uses of a key share
 mod protection; // `key protect`, `unprotect`, `restrict`, `trust` and `distrust`
 mod release; // `key release`
 pub(crate) mod show; // `key show` and `key list`
-mod signature; // `key sign` and `key verify`
+pub(crate) mod signature; // `key sign` and `key verify`
 mod token_import; // `key import` of a SoftHSM token
 
 use super::prelude::*;
@@ -82,7 +82,7 @@ impl Action for KeyCommand {
 
     fn start(&self, global: &Global) -> Result<CommandOutput> {
         if let Key::Verify(verify) = &self.action {
-            verify.check_inputs()?;
+            signature::check_verified_inputs(verify.input.as_deref(), &verify.signature)?;
         }
         self.at_member(global)
     }

@@ -12,6 +12,7 @@ use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::input_lengths::can_stream;
 use keyraft_core::domain::{Mechanism, ObjectClass, UseKind};
 use keyraft_protocol::SecretBytes;
+use std::fs::File;
 use std::io::Read;
 use zeroize::Zeroizing;
 
@@ -27,7 +28,7 @@ pub struct Streams {
 }
 
 /// The name of a mechanism. Help and errors list all of them.
-fn mechanism_name() -> impl TypedValueParser<Value = NamedMechanism> {
+pub(crate) fn mechanism_name() -> impl TypedValueParser<Value = NamedMechanism> {
     let names = NamedMechanism::ALL.iter().map(|mechanism| mechanism.name());
     PossibleValuesParser::new(names).try_map(|name| name.parse::<NamedMechanism>())
 }
@@ -97,28 +98,8 @@ impl KeyOperation {
             let mac = Box::pin(objects.mac_input(self.object, self.kind, self.mechanism, read));
             return Self::with_member(mac.await?);
         }
-        let max = limits::OPERATION_DATA_MAX_BYTES;
-        let Some(mut hasher) = named.hasher() else {
-            let help = format!(
-                "the token needs the whole data for {}: use an EC or RSA key, or sign a file with the data's checksum",
-                named.name()
-            );
-            return Self { data: streams::read_opened(&from, &name, max, &help)?, ..self }.run(client).await;
-        };
-        let start = streams::read_piece(&mut from, &name, max + 1)?;
-        // A key may permit only the RSA mechanism that hashes, so the token hashes what fits into one call.
-        if start.len() <= max && !named.is_ecdsa() {
-            return Self { data: start, ..self }.run(client).await;
-        }
-        hasher.update(&start);
-        let (mut has_more, mut piece) = (start.len() > max, start);
-        while has_more {
-            let bytes = from.read(&mut piece).map_err(|error| streams::unreadable(&name, &error))?;
-            hasher.update(&piece[..bytes]);
-            has_more = bytes > 0;
-        }
-        let (mechanism, data) = named.for_digest(&hasher.finish()).expect("it is this mechanism's digest");
-        Self { mechanism, data: data.into(), ..self }.run(client).await
+        let (mechanism, data) = read_to_sign(from, &name, named, self.mechanism)?;
+        Self { mechanism, data, ..self }.run(client).await
     }
 
     pub(super) fn with_member(
@@ -129,6 +110,42 @@ impl KeyOperation {
             CommandError::new(Exit::Unexpected, what, "try again")
         })
     }
+}
+
+/// What the token gets for a signature of an opened file. If that is a digest, the mechanism is the one for a digest.
+pub(crate) fn read_to_sign(
+    mut from: File,
+    name: &str,
+    named: NamedMechanism,
+    mechanism: Mechanism,
+) -> Result<(Mechanism, Zeroizing<Vec<u8>>)> {
+    let max = if can_stream(&mechanism) {
+        limits::WHOLE_MESSAGE_MAX_BYTES
+    } else {
+        limits::OPERATION_DATA_MAX_BYTES
+    };
+    let Some(mut hasher) = named.hasher() else {
+        let help = format!(
+            "the token needs the whole data for {}: use an EC or RSA key, or sign a file with the data's checksum",
+            named.name()
+        );
+        return Ok((mechanism, streams::read_opened(&from, name, max, &help)?));
+    };
+    let start = streams::read_piece(&mut from, name, limits::OPERATION_DATA_MAX_BYTES + 1)?;
+    let mut has_more = start.len() > limits::OPERATION_DATA_MAX_BYTES;
+    // A key may permit only the RSA mechanism that hashes, so the token hashes what fits into one call.
+    if !has_more && !named.is_ecdsa() {
+        return Ok((mechanism, start));
+    }
+    hasher.update(&start);
+    let mut piece = start;
+    while has_more {
+        let bytes = from.read(&mut piece).map_err(|error| streams::unreadable(name, &error))?;
+        hasher.update(&piece[..bytes]);
+        has_more = bytes > 0;
+    }
+    let (mechanism, digest) = named.for_digest(&hasher.finish()).expect("it is this mechanism's digest");
+    Ok((mechanism, digest.into()))
 }
 
 /// The mechanism that `--mechanism` names, or the default for the key.

@@ -6,7 +6,7 @@ use crate::command::prelude::*;
 use crate::output::describe_object;
 use crate::secret::{SecretPurpose, SecretSource};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue, LogIndex, ObjectClass, PartitionChange, RING_ID_PREFIX, RingVersion,
+    AttributeType as A, AttributeValue, LogIndex, ObjectClass, PartitionChange, RING_ID_PREFIX, RingPart,
 };
 use keyraft_protocol::unextractable;
 
@@ -50,7 +50,7 @@ async fn versions_of_ring(objects: &Objects<'_>, id: &str) -> Result<Vec<ObjectR
         return Ok(Vec::new());
     }
     let mut rows = objects.list_with(A::ID, id.as_bytes()).await?;
-    rows.retain(|row| RingVersion::of(row.algorithm, &row.attributes).is_some());
+    rows.retain(|row| RingPart::of(row.class, row.algorithm, &row.attributes).is_some());
     Ok(rows)
 }
 

@@ -21,7 +21,7 @@ pub enum Format {
 
 impl Format {
     /// A signature as the token has returned it, in this format.
-    pub(super) fn encode(self, named: NamedMechanism, raw: &[u8]) -> Vec<u8> {
+    pub(crate) fn encode(self, named: NamedMechanism, raw: &[u8]) -> Vec<u8> {
         if named.is_ecdsa() && self == Self::Der { ecdsa::to_der(raw) } else { raw.to_vec() }
     }
 }
@@ -87,14 +87,12 @@ pub struct KeyVerify {
     pub encoding: Option<Encoding>,
 }
 
-impl KeyVerify {
-    pub(super) fn check_inputs(&self) -> Result<()> {
-        if streams::file(self.input.as_deref()).or(streams::file(Some(&self.signature))).is_none() {
-            let what = "--in and --signature would both read standard input";
-            return Err(CommandError::usage(what, "give a file for one of them"));
-        }
-        Ok(())
+pub(crate) fn check_verified_inputs(input: Option<&Path>, signature: &Path) -> Result<()> {
+    if streams::file(input).or(streams::file(Some(signature))).is_none() {
+        let what = "--in and --signature would both read standard input";
+        return Err(CommandError::usage(what, "give a file for one of them"));
     }
+    Ok(())
 }
 
 impl Action for KeyVerify {

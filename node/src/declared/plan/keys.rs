@@ -1,20 +1,22 @@
-//! Keys and key rings. They are created and protected, their uses are recorded, and they are never changed in any other way.
+//! Keys and key rings. They are created and protected, their uses are recorded, and rings get their settings. They are
+//! never changed in any other way.
 
 use super::{Planned, Planner, Request, Verb};
 use crate::command::key::creation::plan::{USAGES, attributes};
 use crate::command::key::creation::traits::{KeyTraits, Usage, parse_id};
 use crate::command::key::existence::{Presence, Wanted, presence};
 use crate::command::key::lookup::public_key_of;
-use crate::command::key_ring::RingName;
+use crate::command::key_ring::{RingPlace, USUAL_TYPE, parse_rotation};
 use crate::command::prelude::*;
 use crate::declared::file::{Fault, KeyPath, KeyTable, PartitionTable, RingTable};
 use crate::declared::present::{Contents, ring_of};
 use crate::output::describe_object;
 use keyraft_client::objects::NewObject;
+use keyraft_client::objects::rings::{Listing, RingChange, RingName, RingSpec};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, ClientId, FipsMixed, KeyAlgorithm, LabelDigest, LogIndex,
     NoFingerprint, PartialKeys, PartitionChange, RING_ID_PREFIX, RequestId, Unlocked, UnsupportedReason,
-    WeakKeys, can_have_usage,
+    WeakKeys, can_have_usage, listed,
 };
 use keyraft_core::names::check_visible;
 use std::collections::BTreeSet;
@@ -59,22 +61,58 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn put_ring(&mut self, at: &KeyPath, name: &Name, ring: &RingTable, target: &mut Target<'_>) -> Planned {
-        let id = format!("{RING_ID_PREFIX}{name}");
+    fn put_ring(
+        &mut self,
+        at: &KeyPath,
+        name: &RingName,
+        table: &RingTable,
+        target: &mut Target<'_>,
+    ) -> Planned {
+        let (id, ring) = (name.id(), RingPlace { name: name.clone(), partition: target.name.clone() });
         let rows = target.contents.with(A::ID, id.as_bytes());
-        let versions = Vec::from_iter(rows.iter().filter(|row| ring_of(row).is_some()));
-        let shown = ("key-ring", format!("{}/{name}", target.name));
-        if !versions.is_empty() {
-            return self.protect(at, shown, target, ring.protected, versions);
+        let (listing, shown) = (Listing::of(name.clone(), rows.to_vec()), format!("{}/{name}", target.name));
+        let algorithm = at.parse("type", &table.r#type, str::parse::<KeyAlgorithm>)?;
+        let change = ring_change(at, table)?.beyond(listing.settings);
+        let Ok(newest) = listing.newest() else {
+            let algorithm = algorithm.unwrap_or(USUAL_TYPE);
+            check_generation(at, table.generate)?;
+            let settings = change.apply(listing.settings, algorithm, 1).map_err(|why| at.refused(why, ""))?;
+            self.check_support(at, algorithm)?;
+            let objects = 1 + u64::from(algorithm.is_pair()) + u64::from(settings.gives_hmac_key(algorithm));
+            target.admit(at, (A::ID, id.as_bytes()), objects)?;
+            self.check_succession(at, (target.name, &id), table.replaces)?;
+            let protect = table.protected == Some(true);
+            let details = [
+                (algorithm != USUAL_TYPE).then(|| algorithm.to_string()),
+                (!change.is_empty()).then(|| change.to_string()),
+                protect.then(|| "protected".into()),
+            ];
+            let request = Request::CreateRing {
+                ring,
+                spec: RingSpec { settings, ..RingSpec::new(algorithm) },
+                protect,
+            };
+            self.add(Verb::Create.of("key-ring", shown, listed(details.into_iter().flatten())), request);
+            return Ok(());
+        };
+        if algorithm.is_some_and(|algorithm| algorithm != newest.algorithm) {
+            let why = format!("the key ring has the type {}, and is never replaced", newest.algorithm);
+            return Err(at.join("type").refused(why, "use that type, or another name for a new ring"));
         }
-        check_generation(at, ring.generate)?;
-        self.check_support(at, KeyAlgorithm::Aes { bits: 256 })?;
-        target.admit(at, (A::ID, id.as_bytes()), 1)?;
-        self.check_succession(at, (target.name, &id), ring.replaces)?;
-        let (protect, partition) = (ring.protected == Some(true), target.name.clone());
-        let request = Request::CreateRing { ring: RingName { name: name.clone(), partition }, protect };
-        self.add(Verb::Create.of(shown.0, shown.1, if protect { "protected" } else { "" }), request);
-        Ok(())
+        let old = listing.settings;
+        let new =
+            change.apply(old, newest.algorithm, newest.name.number).map_err(|why| at.refused(why, ""))?;
+        // Somebody may have raised it because a version has leaked.
+        if [A::DECRYPT, A::ENCRYPT].into_iter().any(|usage| new.minimum_for(usage) < old.minimum_for(usage)) {
+            let help =
+                "write the minimum of 'keyraft key-ring show' into the file, or run 'keyraft key-ring set'";
+            return Err(at.refused("a file never lowers a key ring's minimum", help));
+        }
+        if !change.is_empty() {
+            self.add(Verb::Change.of("key-ring", &shown, change.to_string()), Request::SetRing(ring, change));
+        }
+        let parts = rows.iter().filter(|row| ring_of(row).is_some()).collect();
+        self.protect(at, ("key-ring", shown), target, table.protected, parts)
     }
 
     /// `is_on` is the setting of the key, or else of the partition, after the steps so far.
@@ -307,6 +345,17 @@ fn parse(at: &KeyPath, label: &str, table: &KeyTable) -> Planned<(KeyAlgorithm, 
         allow_duplicate: false,
     };
     Ok((algorithm, traits))
+}
+
+fn ring_change(at: &KeyPath, table: &RingTable) -> Planned<RingChange> {
+    Ok(RingChange {
+        rotation_seconds: at.parse("rotate_every", &table.rotate_every, parse_rotation)?,
+        min_decryption_version: table.min_decryption_version,
+        min_encryption_version: table.min_encryption_version,
+        deletion_allowed: table.deletion_allowed,
+        publishes_jwks: table.publish_jwks,
+        has_hmac_keys: table.hmac_keys,
+    })
 }
 
 pub(super) fn parse_fingerprint(text: &str) -> Result<String, &'static str> {

@@ -17,8 +17,9 @@ pub(super) use tls_keys::HolderCheck;
 use super::file::{ClientTable, Declared, Fault, KeyPath};
 use super::present::Present;
 use crate::command::key::creation::traits::KeyTraits;
-use crate::command::key_ring::RingName;
+use crate::command::key_ring::RingPlace;
 use crate::exit::Exit;
+use keyraft_client::objects::rings::{RingChange, RingSpec};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     ClientChange, ClientRole, GrantScope, GroupOption, KeyAlgorithm, KeyDefaults, LoginMethod,
@@ -119,9 +120,11 @@ pub(super) enum Request {
         traits: KeyTraits,
     },
     CreateRing {
-        ring: RingName,
+        ring: RingPlace,
+        spec: RingSpec,
         protect: bool,
     },
+    SetRing(RingPlace, RingChange),
     /// For a client that has its own TLS key.
     Enroll(Enrollment),
     /// For a client whose TLS key is generated into a folder.
@@ -287,6 +290,7 @@ impl Step {
     fn is_revocation(&self) -> bool {
         match &self.request {
             Request::RemoveClient(_) => true,
+            Request::SetRing(_, change) => change.may_restrict(),
             Request::Enroll(Enrollment { purpose, .. }) => {
                 matches!(purpose, EnrollmentPurpose::Renew { overlap_seconds: 0 })
             }
@@ -367,7 +371,9 @@ impl Step {
             | Request::SetPin { partition, .. }
             | Request::CreateKey { partition, .. }
             | Request::RecordUses { partition, .. } => (Some(partition.clone()), None),
-            Request::CreateRing { ring, .. } => (Some(ring.partition.clone()), None),
+            Request::CreateRing { ring, .. } | Request::SetRing(ring, _) => {
+                (Some(ring.partition.clone()), None)
+            }
             Request::Manage(M::BindClient { host_config, .. }) => (None, host_config.clone()),
             _ => self
                 .new_client()

@@ -138,8 +138,9 @@ impl Member for ThisConnection {
         Health { serves: self.service.serves() }
     }
 
-    fn jwks<'a>(&'a self, _partition: &'a Name, _ring: &'a str) -> BoxFuture<'a, ApiResult<Option<Jwks>>> {
-        Box::pin(async { Ok(None) })
+    fn jwks<'a>(&'a self, partition: &'a Name, ring: &'a str) -> BoxFuture<'a, ApiResult<Option<Jwks>>> {
+        let published = self.service.published_jwks(partition, ring);
+        Box::pin(async { Ok(published?.map(|json| Jwks { json, max_age: limits::JWKS_CACHE_LIFE })) })
     }
 }
 

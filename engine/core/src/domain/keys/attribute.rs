@@ -92,6 +92,12 @@ const CKA_KEYRAFT_FIXED_PERMISSIONS: u64 = CKA_VENDOR_DEFINED | 0x4B52_0007;
 const CKA_KEYRAFT_KMIP_SEARCH: u64 = CKA_VENDOR_DEFINED | 0x4B52_0008;
 /// The metadata of a value and of its versions. No application sees it as an attribute. Needs feature level 9.
 const CKA_KEYRAFT_VALUE_METADATA: u64 = CKA_VENDOR_DEFINED | 0x4B52_0010;
+/// The [`RingRecord`](crate::domain::RingRecord) of a key ring's version.
+const CKA_KEYRAFT_RING: u64 = CKA_VENDOR_DEFINED | 0x4B52_0020;
+/// Only in a change of such a version, and alone: a [`RingChange`](crate::domain::RingChange).
+const CKA_KEYRAFT_RING_CHANGE: u64 = CKA_VENDOR_DEFINED | 0x4B52_0021;
+/// Only in a search, which then finds the newest version of each key ring, and the one that has its settings.
+const CKA_KEYRAFT_RING_SEARCH: u64 = CKA_VENDOR_DEFINED | 0x4B52_0022;
 
 macro_rules! attributes {
     ($($name:ident = $number:ident;)*) => {
@@ -124,6 +130,9 @@ attributes! {
     KMIP_DIGEST = CKA_KEYRAFT_KMIP_DIGEST;
     KMIP_SEARCH = CKA_KEYRAFT_KMIP_SEARCH;
     VALUE_METADATA = CKA_KEYRAFT_VALUE_METADATA;
+    RING = CKA_KEYRAFT_RING;
+    RING_CHANGE = CKA_KEYRAFT_RING_CHANGE;
+    RING_SEARCH = CKA_KEYRAFT_RING_SEARCH;
     APPLICATION = CKA_APPLICATION;
     VALUE = CKA_VALUE;
     OBJECT_ID = CKA_OBJECT_ID;

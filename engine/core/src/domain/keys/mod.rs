@@ -7,3 +7,4 @@ pub mod attribute; // attributes
 pub mod key_types; // key types
 pub mod object; // encrypted objects, and the identity and life of keys
 pub mod operation; // operations with keys
+pub mod ring; // the names and settings of key rings

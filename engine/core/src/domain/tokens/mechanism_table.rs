@@ -505,7 +505,7 @@ fn is_hash(number: u64) -> bool {
 }
 
 /// The length of a hash by its CKM_ constant: SHA-1, SHA-2, SHA-3.
-pub(crate) fn hash_bytes(number: u64) -> Option<usize> {
+pub fn hash_bytes(number: u64) -> Option<usize> {
     match number {
         CKM_SHA_1 => Some(20),
         CKM_SHA224 | CKM_SHA512_224 | CKM_SHA3_224 => Some(28),
