@@ -31,6 +31,8 @@ pub(super) enum Problem {
     TransitKey(String),
     #[error("an export does not say which kind of keys it has, nor whether they are derived")]
     UnnamedExport(KeyAlgorithm),
+    #[error("the transit key has more than {0} versions, the maximum of a key ring")]
+    TooManyVersions(usize),
     #[error("version {0}: {1}")]
     InVersion(u32, Box<Problem>),
     #[error("the file is protected with {0}, which is not supported")]
@@ -90,6 +92,7 @@ impl Problem {
                      of hmac-key"
                 );
             }
+            Problem::TooManyVersions(_) => "rewrap the oldest ciphertexts, and trim the key first",
             Problem::TransitKey(_) => {
                 "create a new key ring, and let your application decrypt its data with the old key and encrypt it \
                  with the ring"

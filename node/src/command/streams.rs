@@ -17,13 +17,11 @@ pub(crate) fn read(path: Option<&Path>) -> Result<Zeroizing<Vec<u8>>> {
     read_or_advise(path, limits::OPERATION_DATA_MAX_BYTES, "check that this is the right file")
 }
 
-/// The same for `key import`.
+pub(crate) const KEY_FILE_HELP: &str = "check that this is the file with the key. Split a large bundle of certificates";
+
+/// The same for keys and certificates.
 pub(crate) fn read_key_file(path: Option<&Path>, max: usize) -> Result<Zeroizing<Vec<u8>>> {
-    read_or_advise(
-        path,
-        max,
-        "check that this is the file with the key. Split a large bundle of certificates",
-    )
+    read_or_advise(path, max, KEY_FILE_HELP)
 }
 
 /// `help` is for input that is too long.
@@ -34,13 +32,17 @@ pub(crate) fn read_or_advise(path: Option<&Path>, max: usize, help: &str) -> Res
 
 /// The same for what [`open`] has returned.
 pub(crate) fn read_opened(from: &File, name: &str, max: usize, help: &str) -> Result<Zeroizing<Vec<u8>>> {
-    bounded_read::opened(from, max).map_err(|error| match error.kind() {
+    bounded_read::opened(from, max).map_err(|error| read_error(&error, name, max, help))
+}
+
+pub(crate) fn read_error(error: &io::Error, name: &str, max: usize, help: &str) -> CommandError {
+    match error.kind() {
         io::ErrorKind::FileTooLarge => CommandError::usage(
             format!("{name} is longer than {max} bytes, the maximum for one operation"),
             help,
         ),
-        _ => unreadable(name, &error),
-    })
+        _ => unreadable(name, error),
+    }
 }
 
 /// Opens a file, or standard input for `-` and None. Also returns its name for messages.

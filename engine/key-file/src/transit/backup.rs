@@ -1,12 +1,11 @@
 //! The JSON in a transit backup. Its policy has the settings and the visible versions, and its archive has all versions
 //! that were not trimmed.
 
-use super::{HMAC_KEY, NO_PRIVATE_KEY, Settings, TYPES, TransitKey, Version};
-use super::{bare_key, decode, in_version, of_type, parse};
-use crate::contents::Content;
+use super::{HMAC_KEY, Key, NO_PRIVATE_KEY, TYPES, TransitKey, Version};
+use super::{bare_key, check_count, decode, in_version, of_type, parse};
 use crate::keys;
 use crate::problem::{Problem, Result};
-use keyraft_core::domain::KeyAlgorithm;
+use keyraft_core::domain::{KeyAlgorithm, RingSettings};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -91,6 +90,7 @@ pub(super) fn read(json: &[u8]) -> Result<TransitKey> {
     {
         return Err(Problem::Damaged(WHAT));
     }
+    check_count((first.max(1)..=latest).count())?;
     // Until the first trim, the archive begins with a blank version 0.
     let numbered = (first..=latest).zip(&archived_keys.keys).filter(|(number, _)| *number > 0);
     let versions = numbered.map(|(number, archived)| {
@@ -102,13 +102,15 @@ pub(super) fn read(json: &[u8]) -> Result<TransitKey> {
         in_version(number, entry.version(number, algorithm))
     });
     let versions = versions.collect::<Result<_>>()?;
-    let settings = Settings {
+    let settings = RingSettings {
         min_decryption_version: policy.min_decryption_version.max(1),
         min_encryption_version: policy.min_encryption_version,
-        auto_rotate_period: Duration::from_nanos(policy.auto_rotate_period),
+        rotation_seconds: Duration::from_nanos(policy.auto_rotate_period).as_secs(),
         deletion_allowed: policy.deletion_allowed,
+        publishes_jwks: false,
+        has_hmac_keys: true,
     };
-    Ok(TransitKey { name: policy.name, versions, settings: Some(settings) })
+    Ok(TransitKey::new(policy.name, algorithm, versions, Some(settings)))
 }
 
 impl Policy<'_> {
@@ -135,23 +137,24 @@ impl Entry<'_> {
         Ok(Version {
             number,
             created: Some(self.creation_time).filter(|seconds| *seconds > 0),
-            key: Some(of_type(self.key(algorithm)?, algorithm)?),
+            key: Some(self.key(algorithm)?),
             hmac_key: hmac_key.map(|key| bare_key(HMAC_KEY, &decode(key)?)).transpose()?,
         })
     }
 
-    fn key(&self, algorithm: KeyAlgorithm) -> Result<Content> {
+    fn key(&self, algorithm: KeyAlgorithm) -> Result<Key> {
         let integer = |raw: Option<&RawValue>| keys::decimal(raw.ok_or(NO_PRIVATE_KEY)?.get());
         match algorithm {
             KeyAlgorithm::Ec(curve) => {
                 let public = keys::point(curve, &integer(self.ec_x)?, &integer(self.ec_y)?)?;
-                keys::matching(keys::curve_private(algorithm, &integer(self.ec_d)?)?, Some(public))
+                let private = keys::curve_private(algorithm, &integer(self.ec_d)?)?;
+                of_type(keys::matching(private, Some(public))?, algorithm)
             }
             KeyAlgorithm::Rsa { .. } => {
                 let Rsa { n, e, d, primes } = self.rsa_key.as_ref().ok_or(NO_PRIVATE_KEY)?;
                 let [p, q] = primes[..] else { return Err(keys::multi_prime()) };
                 let [n, e, d, p, q] = [*n, *e, *d, p, q].map(|raw| keys::decimal(raw.get()));
-                keys::rsa_private([&n?, &e?, &d?, &p?, &q?, &[], &[], &[]])
+                of_type(keys::rsa_private([&n?, &e?, &d?, &p?, &q?, &[], &[], &[]])?, algorithm)
             }
             _ => bare_key(algorithm, &decode(self.key.as_ref().ok_or(NO_PRIVATE_KEY)?)?),
         }

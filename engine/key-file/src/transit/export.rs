@@ -1,8 +1,8 @@
 //! The answer to an export of a transit key, or only its `data`.
 
-use super::{HMAC_KEY, NO_PRIVATE_KEY, TYPES, TransitKey, Version};
-use super::{bare_key, decode, in_version, is_hmac, of_type, parse};
-use crate::contents::{Content, KeyFile};
+use super::{HMAC_KEY, Key, NO_PRIVATE_KEY, TYPES, TransitKey, Version};
+use super::{bare_key, check_count, decode, in_version, is_hmac, of_type, parse};
+use crate::contents::KeyFile;
 use crate::password::Passwords;
 use crate::problem::{Problem, Result, shown};
 use keyraft_core::domain::KeyAlgorithm;
@@ -40,6 +40,7 @@ pub(super) fn read(json: &str, named: Option<KeyAlgorithm>) -> Result<TransitKey
     if keys.first_key_value().is_none_or(|(number, _)| *number == 0) {
         return Err(Problem::Damaged(WHAT));
     }
+    check_count(keys.len())?;
     let has_hmac_keys = algorithm != HMAC_KEY && named.is_some_and(is_hmac);
     // These keys can be derived, or their HMAC keys have the same form.
     let has_doubt = |key: &Zeroizing<String>| match algorithm {
@@ -56,20 +57,20 @@ pub(super) fn read(json: &str, named: Option<KeyAlgorithm>) -> Result<TransitKey
         };
         Ok(Version { number, created: None, key, hmac_key })
     });
-    Ok(TransitKey { name, versions: versions.collect::<Result<_>>()?, settings: None })
+    Ok(TransitKey::new(name, algorithm, versions.collect::<Result<_>>()?, None))
 }
 
 fn is_hmac_key(bytes: &[u8]) -> bool {
     HMAC_KEY.secret_bytes().map(usize::from) == Some(bytes.len())
 }
 
-fn read_hmac_key(text: &str) -> Result<Content> {
+fn read_hmac_key(text: &str) -> Result<Key> {
     let bytes = decode(text).ok().filter(|bytes| is_hmac_key(bytes));
     bare_key(HMAC_KEY, &bytes.ok_or(Problem::InvalidKey("it is no HMAC key"))?)
 }
 
 /// A pair is in PEM, or in base64 of DER. Ed25519 may also be bare.
-fn read_key(text: &str, algorithm: KeyAlgorithm) -> Result<Content> {
+fn read_key(text: &str, algorithm: KeyAlgorithm) -> Result<Key> {
     const ED25519_BYTES: usize = 64;
     let bytes = match decode(text) {
         Ok(bytes) if !algorithm.is_pair() || bytes.len() == ED25519_BYTES => {

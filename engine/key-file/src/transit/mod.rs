@@ -12,11 +12,11 @@ mod tests;
 use crate::contents::Content;
 use crate::keys;
 use crate::problem::{Problem, Result};
-use keyraft_core::domain::{Curve, KeyAlgorithm};
-use keyraft_core::text;
+use keyraft_core::domain::{Curve, KeyAlgorithm, RingSettings};
+use keyraft_core::{limits, text};
 use keyraft_custody::FileError;
+use keyraft_protocol::SecretBytes;
 use serde::Deserialize;
-use std::time::Duration;
 use zeroize::Zeroizing;
 
 /// A backup of a thousand versions of RSA-4096 has 17 MiB, and twice as much in UTF-16.
@@ -47,10 +47,12 @@ const TYPES: [(u32, &str, KeyAlgorithm); 10] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransitKey {
     pub name: String,
+    /// The type of its newest version, also in an export of HMAC keys.
+    pub algorithm: KeyAlgorithm,
     /// The oldest first. There is at least one.
     pub versions: Vec<Version>,
     /// None for an export.
-    pub settings: Option<Settings>,
+    pub settings: Option<RingSettings>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,19 +60,26 @@ pub struct Version {
     pub number: u32,
     /// Unix seconds. An export does not say.
     pub created: Option<u64>,
-    /// A private key, or a secret with its type. None in the export of the HMAC keys that accompany other keys.
-    pub key: Option<Content>,
+    /// None in the export of the HMAC keys that accompany other keys.
+    pub key: Option<Key>,
     /// The HMAC key that accompanies a key of another type.
-    pub hmac_key: Option<Content>,
+    pub hmac_key: Option<Key>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Settings {
-    pub min_decryption_version: u32,
-    pub min_encryption_version: u32,
-    /// Zero if there is no schedule.
-    pub auto_rotate_period: Duration,
-    pub deletion_allowed: bool,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Key {
+    pub algorithm: KeyAlgorithm,
+    /// A secret, or a private key in PKCS#8.
+    pub value: SecretBytes,
+    /// The SubjectPublicKeyInfo of a pair.
+    pub public_key: Option<Vec<u8>>,
+}
+
+impl TransitKey {
+    fn new(name: String, algorithm: KeyAlgorithm, versions: Vec<Version>, settings: Option<RingSettings>) -> Self {
+        let newest = versions.last().and_then(|version| version.key.as_ref());
+        Self { name, algorithm: newest.map_or(algorithm, |key| key.algorithm), versions, settings }
+    }
 }
 
 /// True for a backup or an export, even one that is damaged or cut off.
@@ -96,7 +105,7 @@ pub fn read(bytes: &[u8], named: Option<KeyAlgorithm>) -> Result<TransitKey, Fil
     keyraft_token::key_math::init();
     let key = read_text(&text::normalize(bytes), named).map_err(Problem::explain::<FileError>)?;
     let mut types =
-        key.versions.iter().filter_map(|it| algorithm_of(it.key.as_ref().or(it.hmac_key.as_ref())?));
+        key.versions.iter().filter_map(|it| Some(it.key.as_ref().or(it.hmac_key.as_ref())?.algorithm));
     match named.and_then(|named| types.find(|found| *found != named.in_token()).zip(Some(named))) {
         Some((found, named)) => Err(FileError::new(
             format!("the file has keys of the type {found}, not {named}"),
@@ -151,21 +160,22 @@ fn parse<'a, T: Deserialize<'a>>(json: &'a [u8], what: &'static str) -> Result<T
     Ok(value)
 }
 
-fn algorithm_of(key: &Content) -> Option<KeyAlgorithm> {
-    match key {
-        Content::PrivateKey { algorithm, .. } => Some(*algorithm),
-        Content::Secret { algorithm, .. } => *algorithm,
-        Content::PublicKey(_) | Content::Certificate(_) => None,
-    }
+/// Comes before the keys are checked, which takes time.
+fn check_count(versions: usize) -> Result<()> {
+    (versions <= limits::RING_VERSIONS_MAX).then_some(()).ok_or(Problem::TooManyVersions(limits::RING_VERSIONS_MAX))
 }
 
 /// Refuses a public key, and a key of another type than the file says.
-fn of_type(key: Content, algorithm: KeyAlgorithm) -> Result<Content> {
-    match algorithm_of(&key) {
-        Some(found) if found == algorithm || (algorithm == HMAC_KEY && is_hmac(found)) => Ok(key),
-        Some(_) => Err(Problem::InvalidKey("it has another type than the file says")),
-        None => Err(NO_PRIVATE_KEY),
+fn of_type(key: Content, expected: KeyAlgorithm) -> Result<Key> {
+    let (algorithm, value, public) = match key {
+        Content::PrivateKey { algorithm, pkcs8, public } => (algorithm, pkcs8, public),
+        Content::Secret { algorithm: Some(algorithm), value } => (algorithm, value, None),
+        _ => return Err(NO_PRIVATE_KEY),
+    };
+    if algorithm != expected && !(expected == HMAC_KEY && is_hmac(algorithm)) {
+        return Err(Problem::InvalidKey("it has another type than the file says"));
     }
+    Ok(Key { algorithm, value, public_key: public.map(|key| key.spki().to_vec()) })
 }
 
 fn is_hmac(algorithm: KeyAlgorithm) -> bool {
@@ -182,12 +192,13 @@ fn decode(base64: &str) -> Result<Zeroizing<Vec<u8>>> {
 }
 
 /// A secret, or the seed of Ed25519 with its public key.
-fn bare_key(algorithm: KeyAlgorithm, bytes: &[u8]) -> Result<Content> {
+fn bare_key(algorithm: KeyAlgorithm, bytes: &[u8]) -> Result<Key> {
     if algorithm != KeyAlgorithm::Ed25519 {
         return of_type(keys::secret(Some(algorithm.key_type()), bytes)?, algorithm);
     }
     let (seed, public) = bytes.split_at(bytes.len() / 2);
-    keys::matching(keys::curve_private(algorithm, seed)?, Some(keys::public(algorithm, public)?))
+    let public = keys::public(algorithm, public)?;
+    of_type(keys::matching(keys::curve_private(algorithm, seed)?, Some(public))?, algorithm)
 }
 
 /// Names the version in the error of its key.

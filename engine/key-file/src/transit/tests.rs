@@ -3,6 +3,7 @@
 use super::*;
 use data_encoding::BASE64;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
 /// The generator of P-256, which is the public key of the private key 1.
@@ -55,9 +56,8 @@ fn assert_refused(file: &str, named: Option<KeyAlgorithm>, reason: &str) {
     assert!(text.contains(reason) && !text.contains(&secret(5)[..12]), "{text}");
 }
 
-fn first_byte(key: Option<&Content>) -> Option<u32> {
-    let Content::Secret { value, .. } = key? else { return None };
-    Some(value.0[0].into())
+fn first_byte(key: Option<&Key>) -> Option<u32> {
+    Some(key?.value.0[0].into())
 }
 
 #[test]
@@ -75,10 +75,12 @@ fn hidden_versions_keep_their_numbers_before_and_after_a_trim() {
         let expected =
             (first.max(1)..=5).map(|it| (it, Some(1000 + u64::from(it)), Some(it), Some(100 + it)));
         assert_eq!(Vec::from_iter(found), Vec::from_iter(expected));
-        let settings = Settings {
+        let settings = RingSettings {
             min_decryption_version: 4,
             min_encryption_version: 5,
-            auto_rotate_period: Duration::from_secs(3600),
+            rotation_seconds: 3600,
+ publishes_jwks: false,
+ has_hmac_keys: true,
             deletion_allowed: true,
         };
         assert_eq!((key.name.as_str(), key.settings), ("orders", Some(settings)));
@@ -172,6 +174,8 @@ fn export_needs_a_type_where_its_bytes_leave_a_doubt() {
         assert_eq!((Vec::from_iter(found), key.settings), (vec![(9, Some(5)), (10, Some(5))], None));
     }
     let aes = export("aes256-gcm96", &secret(5));
+    let many = BTreeMap::from_iter((1..=limits::RING_VERSIONS_MAX + 1).map(|number| (number, "")));
+    assert_refused(&json!({"keys": many, "name": "a", "type": "hmac"}).to_string(), None, "more than 10000");
     assert_refused(&aes.repeat(2), Some(AES), "further keys");
     assert_refused(&aes.replace("\"9\"", "\"0\""), Some(AES), "damaged");
     assert_refused(&export("aes128-gcm96", &secret(5)), Some(AES), "another type");

@@ -3,31 +3,34 @@
 use super::creation::Creation;
 use super::creation::entries::{self, Entry};
 use super::creation::traits::KeyTraits;
-use super::token_import;
+use super::{ring_import, token_import};
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::encoding::{self, Encoding};
 use crate::secret::key_file_password;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use keyraft_client::objects::NewObject;
+use keyraft_core::bounded_read;
 use keyraft_core::domain::KeyAlgorithm;
-use keyraft_key_file::{self as key_file, Content, Item, KeyFile};
+use keyraft_key_file::{self as key_file, Content, Item, KeyFile, transit};
 use keyraft_protocol::SecretBytes;
 use std::collections::BTreeSet;
+use std::io::Read;
 use zeroize::Zeroizing;
 
-/// Import the keys and certificates of a file, completely or not at all, or the objects of a SoftHSM token
+/// Import the keys and certificates of a file, completely or not at all, the objects of a SoftHSM token, or a
+/// transit key of OpenBao or Vault as a key ring
 #[derive(Debug, Args)]
 pub struct KeyImport {
     /// The file, or - for standard input: PKCS#8, PKCS#1, SEC1, PKCS#12, OpenSSH, JWK, BIND, public keys, certificates or
-    /// PKCS#7, at most 1 MiB. Or the directory of a SoftHSM 2 token. Instead of using --type, you may write the type
-    /// before the file
+    /// PKCS#7, at most 1 MiB. Or the backup or export of a transit key. Or the directory of a SoftHSM 2 token. Instead
+    /// of using --type, you may write the type before the file
     #[arg(value_name = "FILE|TYPE", value_parser = PathBufValueParser::new().try_map(file_or_kind), required_unless_present_any = ["input", "kind"])]
     first: Option<FileOrKind>,
     /// The file, if the first argument is a type. Standard input by default
     file: Option<StreamPath>,
     /// What the file must contain: a key type as for 'keyraft key create', 'certificate' or 'data'. Required only for
-    /// data and for the bare bytes of a secret key
+    /// data, for the bare bytes of a secret key, and for some exports of transit keys
     #[arg(long = "type", value_name = "TYPE", value_parser = import_kind)]
     kind: Option<ImportKind>,
     /// File with the password of an encrypted key, or the user PIN of a SoftHSM token. By default
@@ -124,6 +127,7 @@ impl Action for KeyImport {
     const TASK: Task = Task::Everyday(4);
     const EXAMPLES: &[&str] = &[
         "key import web.p12 --label web --password-file password",
+        "key import orders.json --partition shop --protect",
         "key import /var/lib/softhsm/tokens --token OpenDNSSEC",
     ];
 
@@ -142,7 +146,21 @@ impl Action for KeyImport {
         if self.token.is_some() {
             return Err(CommandError::usage("--token needs a directory of SoftHSM tokens", "check the path"));
         }
-        let (entries, warnings) = read(self)?;
+        let input = read_file(path)?;
+        if kind != Some(ImportKind::Data) && transit::is_recognized(&input) {
+            let KeyTraits { id, no_sensitive, no_modifiable, only, unique, allow_duplicate, .. } = &self.traits;
+            let flags = [*no_sensitive, *no_modifiable, *unique, *allow_duplicate, self.public];
+            if flags.contains(&true) || id.is_some() || !only.is_empty() || kind == Some(ImportKind::Certificate) {
+                return Err(CommandError::usage(
+                    "a transit key becomes a key ring, which chooses the attributes of its keys",
+                    "use only --type, --label, --partition, --protect and --extractable",
+                ));
+            }
+            let named = if let Some(ImportKind::Key(key)) = kind { Some(key) } else { None };
+            let file = transit::read(&input, named)?;
+            return ring_import::run(&file, &self.traits, &client.objects()?, global).await;
+        }
+        let (entries, warnings) = read(self, input)?;
         let key_tag = path.map_or(Ok(None), |path| key_tag(path, &entries))?;
         let creation = Creation::new(client.objects()?, &self.traits, warnings);
         let mut view = creation.run(&entries).await?;
@@ -174,14 +192,25 @@ fn key_tag(path: &Path, entries: &[Entry]) -> Result<Option<u16>> {
     }
 }
 
+/// Only a transit key may be longer than other files, because it has many versions.
+fn read_file(path: Option<&Path>) -> Result<Zeroizing<Vec<u8>>> {
+    let (from, name) = streams::open(path)?;
+    let start = streams::read_piece(&from, &name, key_file::FILE_MAX_BYTES + 1)?;
+    if start.len() <= key_file::FILE_MAX_BYTES {
+        return Ok(start);
+    }
+    let max = if transit::is_recognized(&start) { transit::FILE_MAX_BYTES } else { key_file::FILE_MAX_BYTES };
+    bounded_read::all(start.as_slice().chain(from), max)
+        .map_err(|error| streams::read_error(&error, &name, max, streams::KEY_FILE_HELP))
+}
+
 /// What is to be imported, and warnings about its file.
-pub(crate) fn read(import: &KeyImport) -> Result<(Vec<Entry>, Vec<String>)> {
+fn read(import: &KeyImport, input: Zeroizing<Vec<u8>>) -> Result<(Vec<Entry>, Vec<String>)> {
     let (kind, path) = import.kind_and_file()?;
     if import.public && kind.is_some_and(|kind| !matches!(kind, ImportKind::Key(key) if key.is_pair())) {
         let what = "--public requires a key type with a public key";
         return Err(CommandError::usage(what, "omit it, or use the type of a key pair, such as ec:p256"));
     }
-    let input = streams::read_key_file(path, key_file::FILE_MAX_BYTES)?;
     let is_bare = match kind {
         Some(ImportKind::Data) => true,
         Some(ImportKind::Key(key)) if !key.is_pair() => {
@@ -372,7 +401,7 @@ mod tests {
         let Command::Key(KeyCommand { action: Key::Import(import), .. }) = cli.command else {
             panic!("is an import")
         };
-        let (mut entries, warnings) = read(&import)?;
+        let (mut entries, warnings) = read(&import, read_file(Some(file.path()))?)?;
         assert_eq!(entries.len(), 1);
         let Entry { key, mut certificates, .. } = entries.remove(0);
         Ok((key.unwrap_or_else(|| NewObject::Certificate(certificates.remove(0).0)), warnings))

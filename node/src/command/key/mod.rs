@@ -13,6 +13,7 @@ pub(crate) mod lookup; // finds a key by id or label, with the objects that belo
 pub(crate) mod operations; // what the uses of a key share
 mod protection; // `key protect`, `unprotect`, `restrict`, `trust` and `distrust`
 mod release; // `key release`
+mod ring_import; // `key import` of a transit key
 pub(crate) mod show; // `key show` and `key list`
 pub(crate) mod signature; // `key sign` and `key verify`
 mod token_import; // `key import` of a SoftHSM token
