@@ -17,7 +17,8 @@ pub(crate) fn read(path: Option<&Path>) -> Result<Zeroizing<Vec<u8>>> {
     read_or_advise(path, limits::OPERATION_DATA_MAX_BYTES, "check that this is the right file")
 }
 
-pub(crate) const KEY_FILE_HELP: &str = "check that this is the file with the key. Split a large bundle of certificates";
+pub(crate) const KEY_FILE_HELP: &str =
+    "check that this is the file with the key. Split a large bundle of certificates";
 
 /// The same for keys and certificates.
 pub(crate) fn read_key_file(path: Option<&Path>, max: usize) -> Result<Zeroizing<Vec<u8>>> {

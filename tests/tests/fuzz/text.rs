@@ -111,6 +111,39 @@ fn key_files() {
 }
 
 #[test]
+fn transit_keys() {
+    use keyraft_key_file::transit;
+    let backup = |kind: u32, entry: &str| {
+        format!(
+            r#"{{"policy":{{"name":"k","type":{kind},"keys":{{"2":{entry}}},"derived":false,"convergent_encryption":false,
+            "latest_version":2,"archive_min_version":1,"min_decryption_version":2,"min_encryption_version":0,
+            "deletion_allowed":false,"auto_rotate_period":0}},"archived_keys":{{"keys":[{entry},{entry}]}}}}"#
+        )
+    };
+    let secret = data_encoding::BASE64.encode(&[7; 32]);
+    let aes = backup(0, &format!(r#"{{"key":"{secret}","hmac_key":"{secret}","creation_time":1}}"#));
+    // The generator of P-256.
+    let ec = r#"{"creation_time":1,"ec_d":1,"rsa_key":{"N":15,"E":3,"D":3,"Primes":[3,5]},
+        "ec_x":48439561293906451759052585252797914202762949526041747995844080717082404635286,
+        "ec_y":36134250956749795798585127919587881956611106672985015071877198253568414405109}"#;
+    let pem = to_pem("PRIVATE KEY", &rcgen::KeyPair::generate().expect("a key").serialize_der());
+    let export =
+        |kind, key| serde_json::json!({"data": {"keys": {"1": key}, "name": "k", "type": kind}}).to_string();
+    let table = format!("Key    Value\nbackup {}\n", data_encoding::BASE64.encode(aes.as_bytes()));
+    let seeds = [table, aes, backup(1, ec), export("hmac", secret), export("ecdsa-p256", pem)];
+    fuzz(seeds.map(String::into_bytes).into(), |bytes| {
+        let named = [None, Some(KeyAlgorithm::Ed25519), Some(KeyAlgorithm::GenericSecret { bytes: 32 })];
+        let keys = Vec::from_iter(named.into_iter().filter_map(|named| transit::read(bytes, named).ok()));
+        for numbers in
+            keys.iter().map(|key| Vec::from_iter(key.versions.iter().map(|version| version.number)))
+        {
+            assert!(numbers[0] > 0 && numbers.is_sorted_by(|a, b| a < b));
+        }
+        transit::is_recognized(bytes) && !keys.is_empty()
+    });
+}
+
+#[test]
 fn signatures_in_der() {
     fuzz(vec![ecdsa::to_der(&[0x90; 64])], |bytes| {
         let curves = [Curve::P256, Curve::P384, Curve::P521];

@@ -76,7 +76,12 @@ pub struct Key {
 }
 
 impl TransitKey {
-    fn new(name: String, algorithm: KeyAlgorithm, versions: Vec<Version>, settings: Option<RingSettings>) -> Self {
+    fn new(
+        name: String,
+        algorithm: KeyAlgorithm,
+        versions: Vec<Version>,
+        settings: Option<RingSettings>,
+    ) -> Self {
         let newest = versions.last().and_then(|version| version.key.as_ref());
         Self { name, algorithm: newest.map_or(algorithm, |key| key.algorithm), versions, settings }
     }
@@ -162,7 +167,9 @@ fn parse<'a, T: Deserialize<'a>>(json: &'a [u8], what: &'static str) -> Result<T
 
 /// Comes before the keys are checked, which takes time.
 fn check_count(versions: usize) -> Result<()> {
-    (versions <= limits::RING_VERSIONS_MAX).then_some(()).ok_or(Problem::TooManyVersions(limits::RING_VERSIONS_MAX))
+    (versions <= limits::RING_VERSIONS_MAX)
+        .then_some(())
+        .ok_or(Problem::TooManyVersions(limits::RING_VERSIONS_MAX))
 }
 
 /// Refuses a public key, and a key of another type than the file says.

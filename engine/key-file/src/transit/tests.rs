@@ -1,4 +1,4 @@
-//! `tests/tests/clients/migration/transit.rs` reads the files of a real server, of every type.
+//! `tests/tests/clients/http/migration.py` reads the files of a real server, of every type.
 
 use super::*;
 use data_encoding::BASE64;
@@ -79,8 +79,8 @@ fn hidden_versions_keep_their_numbers_before_and_after_a_trim() {
             min_decryption_version: 4,
             min_encryption_version: 5,
             rotation_seconds: 3600,
- publishes_jwks: false,
- has_hmac_keys: true,
+            publishes_jwks: false,
+            has_hmac_keys: true,
             deletion_allowed: true,
         };
         assert_eq!((key.name.as_str(), key.settings), ("orders", Some(settings)));

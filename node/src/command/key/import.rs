@@ -148,9 +148,14 @@ impl Action for KeyImport {
         }
         let input = read_file(path)?;
         if kind != Some(ImportKind::Data) && transit::is_recognized(&input) {
-            let KeyTraits { id, no_sensitive, no_modifiable, only, unique, allow_duplicate, .. } = &self.traits;
+            let KeyTraits { id, no_sensitive, no_modifiable, only, unique, allow_duplicate, .. } =
+                &self.traits;
             let flags = [*no_sensitive, *no_modifiable, *unique, *allow_duplicate, self.public];
-            if flags.contains(&true) || id.is_some() || !only.is_empty() || kind == Some(ImportKind::Certificate) {
+            if flags.contains(&true)
+                || id.is_some()
+                || !only.is_empty()
+                || kind == Some(ImportKind::Certificate)
+            {
                 return Err(CommandError::usage(
                     "a transit key becomes a key ring, which chooses the attributes of its keys",
                     "use only --type, --label, --partition, --protect and --extractable",

@@ -62,7 +62,9 @@ pub(super) async fn run(
     if traits.protect {
         let all = ids_of(&objects.list_with(A::ID, name.id().as_bytes()).await?);
         let protected = objects.change_each(&global.partition(), PartitionChange::Protect, &all).await;
-        protected.map_err(|failure| CommandError::from(failure).about("the ring is complete, but NOT protected"))?;
+        protected.map_err(|failure| {
+            CommandError::from(failure).about("the ring is complete, but NOT protected")
+        })?;
     }
     let numbers = |has: fn(&Addition<'_>) -> bool| {
         Vec::from_iter(additions.iter().rev().filter(|it| has(it)).map(|it| it.name.number))
@@ -110,7 +112,10 @@ impl<'a> Import<'a> {
                  source, and import another export"
             ));
         }
-        if file.settings.is_none() && has_keys && !matches!(file.algorithm, KeyAlgorithm::GenericSecret { .. }) {
+        if file.settings.is_none()
+            && has_keys
+            && !matches!(file.algorithm, KeyAlgorithm::GenericSecret { .. })
+        {
             warnings.push(
                 "an export has no HMAC keys. If you use transit/hmac, also import the export of hmac-key, with --type \
                  secret:32"
@@ -118,7 +123,9 @@ impl<'a> Import<'a> {
             );
         }
         if has_keys && matches!(file.algorithm, KeyAlgorithm::Rsa { .. }) {
-            warnings.push("a ring of RSA keys only signs and verifies, so it does NOT decrypt ciphertexts".into());
+            warnings.push(
+                "a ring of RSA keys only signs and verifies, so it does NOT decrypt ciphertexts".into(),
+            );
         }
         if let Some(settings) = file.settings.filter(|_| !listing.versions.is_empty()) {
             let differences = RingChange {
@@ -199,14 +206,21 @@ impl<'a> Import<'a> {
     }
 
     /// A repeated import must not undo a retirement or a deletion.
-    async fn leave_out_deleted(&self, additions: &mut Vec<Addition<'_>>, warnings: &mut Vec<String>) -> Result<()> {
+    async fn leave_out_deleted(
+        &self,
+        additions: &mut Vec<Addition<'_>>,
+        warnings: &mut Vec<String>,
+    ) -> Result<()> {
         let (ring, kept) = (&self.listing.name, self.objects.deleted().await?);
-        let deleted = kept.iter().filter_map(|it| RingVersion::of(it.record.algorithm, &it.record.attributes));
+        let deleted =
+            kept.iter().filter_map(|it| RingVersion::of(it.record.algorithm, &it.record.attributes));
         let deleted = BTreeSet::from_iter(deleted.filter(|it| it.ring == *ring).map(|it| it.number));
         let newest = self.listing.versions.last().map_or(0, |version| version.name.number);
         if let Some(number) = deleted.last().filter(|number| **number > newest && !additions.is_empty()) {
             return Err(CommandError::refused(
-                format!("version {number} of the key ring '{ring}' was deleted, and is kept. Nothing was imported"),
+                format!(
+                    "version {number} of the key ring '{ring}' was deleted, and is kept. Nothing was imported"
+                ),
                 "bring it back with 'keyraft key restore', or give it up with 'keyraft key purge'",
             ));
         }
@@ -215,7 +229,8 @@ impl<'a> Import<'a> {
             format!("{retired} versions were retired here, and are left out: 'keyraft key restore' brings them back")
         }));
         let has_version = |it: &&Addition<'_>| {
-            it.key.is_some() || self.listing.versions.binary_search_by(|other| other.name.cmp(&it.name)).is_ok()
+            it.key.is_some()
+                || self.listing.versions.binary_search_by(|other| other.name.cmp(&it.name)).is_ok()
         };
         additions.iter().find(|it| !has_version(it)).map_or(Ok(()), |lone| {
             let number = lone.name.number;
@@ -226,8 +241,14 @@ impl<'a> Import<'a> {
         })
     }
 
-    async fn create(&self, additions: &[Addition<'_>], is_extractable: bool, global: &Global) -> Result<Vec<ObjectRow>> {
-        let settings = self.file.settings.unwrap_or(RingSettings { has_hmac_keys: true, ..RingSettings::default() });
+    async fn create(
+        &self,
+        additions: &[Addition<'_>],
+        is_extractable: bool,
+        global: &Global,
+    ) -> Result<Vec<ObjectRow>> {
+        let settings =
+            self.file.settings.unwrap_or(RingSettings { has_hmac_keys: true, ..RingSettings::default() });
         let spec = RingSpec { algorithm: self.file.algorithm, is_extractable, settings };
         let (progress, mut created, mut done) = (spinner("importing", global.json), Vec::new(), 0);
         let (newest, older) = additions.split_at(additions.len().min(1));
@@ -237,11 +258,17 @@ impl<'a> Import<'a> {
             let new = Vec::from_iter(batch.iter().flat_map(|addition| addition.objects(&spec)));
             // Only the newest version competes with a rotation, or with another ring of this name.
             let condition = if done == 0 { self.listing.condition() } else { free_labels(batch) };
-            let changed = || CommandError::new(Exit::TryAgain, "another program has changed the key ring", "try again");
+            let changed =
+                || CommandError::new(Exit::TryAgain, "another program has changed the key ring", "try again");
             let result = self.objects.create_together(&new, &condition).await.map_err(CommandError::from);
-            created.extend(result.and_then(|rows| rows.ok_or_else(changed)).map_err(|problem| CommandError {
-                message: format!("{}. {state}, and the same command continues the import", problem.message),
-                ..problem
+            created.extend(result.and_then(|rows| rows.ok_or_else(changed)).map_err(|problem| {
+                CommandError {
+                    message: format!(
+                        "{}. {state}, and the same command continues the import",
+                        problem.message
+                    ),
+                    ..problem
+                }
             })?);
             done += batch.len();
         }
@@ -260,5 +287,8 @@ impl Addition<'_> {
 
 fn free_labels(batch: &[Addition<'_>]) -> Condition {
     let label = |it: &Addition<'_>| if it.key.is_some() { it.name.label() } else { it.name.hmac_label() };
-    Condition { unused: batch.iter().map(|it| (A::LABEL, label(it).into())).collect(), ..Condition::default() }
+    Condition {
+        unused: batch.iter().map(|it| (A::LABEL, label(it).into())).collect(),
+        ..Condition::default()
+    }
 }

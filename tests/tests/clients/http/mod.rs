@@ -22,6 +22,11 @@ async fn openbao_and_the_group_accept_each_others_ciphertexts_and_signatures() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn keys_and_secrets_move_from_openbao_as_the_manual_says() {
+    run("migration.py").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "make test-http runs it"]
 async fn clients_of_the_manual_work_while_members_fail() {
     run("programs.py").await;
