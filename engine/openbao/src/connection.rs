@@ -98,7 +98,8 @@ impl Connection {
             ("auth", _) => crate::auth::answer(&*self.member, &self.sessions, &mut request).boxed().await,
             ("sys", None) => sys::answer_anybody(&*self.member, &mut request),
             ("sys", Some(_)) => sys::answer(&request),
-            ("secret", Some(session)) => crate::kv::answer(session, &mut request).await,
+            ("transit", Some(session)) => crate::transit::answer(&self.sessions, session, &mut request).await,
+            ("secret", Some(session)) => crate::kv::answer(session, &mut request).boxed().await,
             _ => Err(Failure::unknown_route()),
         };
         Ok(reply?.with_warning(request.fields.warning(&query)).into_response())

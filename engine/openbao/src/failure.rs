@@ -1,10 +1,11 @@
 //! Why a request has failed, with the status code that OpenBao's clients expect for it.
 
 use cryptoki_sys::{
-    CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_KEY_FUNCTION_NOT_PERMITTED, CKR_TOKEN_NOT_PRESENT,
-    CKR_TOKEN_WRITE_PROTECTED, CKR_USER_NOT_LOGGED_IN,
+    CKR_ACTION_PROHIBITED, CKR_DEVICE_MEMORY, CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED,
+    CKR_USER_NOT_LOGGED_IN,
 };
 use hyper::StatusCode;
+use keyraft_client::objects::rings::RingError;
 use keyraft_protocol::{ApiError, FailureKind};
 use std::fmt;
 
@@ -65,7 +66,6 @@ impl From<ApiError> for Failure {
                     CKR_TOKEN_NOT_PRESENT
                     | CKR_TOKEN_WRITE_PROTECTED
                     | CKR_ACTION_PROHIBITED
-                    | CKR_KEY_FUNCTION_NOT_PERMITTED
                     | CKR_USER_NOT_LOGGED_IN,
             } => return Self::denied(error),
             Busy | Pkcs11 { code: CKR_DEVICE_MEMORY } => StatusCode::TOO_MANY_REQUESTS,
@@ -84,6 +84,12 @@ impl From<ApiError> for Failure {
             | Expired => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self { status, message: error.message }
+    }
+}
+
+impl From<RingError> for Failure {
+    fn from(error: RingError) -> Self {
+        ApiError::from(error).into()
     }
 }
 

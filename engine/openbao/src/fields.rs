@@ -4,7 +4,7 @@
 //! needs little more memory than its body. Errors name fields, and never show their values.
 
 use crate::failure::{Failure, Result};
-use data_encoding::BASE64_MIME;
+use data_encoding::BASE64_MIME_PERMISSIVE;
 use keyraft_core::escape;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -126,7 +126,7 @@ impl<'a> Fields<'a> {
     /// Padded base64. Line breaks are skipped, because the program `base64` writes them.
     pub fn bytes(&mut self, name: &str) -> Result<Option<Zeroizing<Vec<u8>>>> {
         self.parsed(name, "padded base64", |text| {
-            let bytes = BASE64_MIME.decode(text.as_bytes()).ok().map(Zeroizing::new);
+            let bytes = BASE64_MIME_PERMISSIVE.decode(text.as_bytes()).ok().map(Zeroizing::new);
             if let Cow::Owned(copy) = text {
                 drop(Zeroizing::new(copy));
             }
@@ -181,6 +181,25 @@ impl<'a> Fields<'a> {
         match self.take(name).is_none_or(|value| value.into_text().is_some_and(is_off)) {
             true => Ok(()),
             false => Err(Failure::unsupported(format_args!("'{name}'"), why)),
+        }
+    }
+
+    /// True if it has this field, even as null.
+    pub fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|(other, _)| *other == name)
+    }
+
+    /// True if it has this field, and that is neither null nor empty.
+    pub fn is_set(&self, name: &str) -> bool {
+        self.0.iter().rfind(|(other, _)| *other == name).is_some_and(|(_, value)| match value {
+            Value::Json(json) => !matches!(json.get(), "null" | r#""""#),
+            Value::Query(text) => !text.is_empty(),
+        })
+    }
+
+    pub fn default_to_empty(&mut self, name: &'static str) {
+        if !self.has(name) {
+            self.0.push((name.into(), Value::Query("".into())));
         }
     }
 

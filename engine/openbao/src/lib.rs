@@ -33,6 +33,7 @@ mod reply; // the envelope of an answer (pure)
 mod route; // methods, paths and namespaces (pure)
 mod session; // what is kept of a client between its requests
 mod sys; // what clients ask before they work
+mod transit; // transit/
 
 pub use connection::{BODY_MAX_BYTES, Connection};
 pub use member::{Client, Health, Jwks, Login, Member, Proof, Sender};

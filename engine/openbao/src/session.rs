@@ -5,7 +5,9 @@ use crate::failure::{Failure, Result};
 use crate::member::{Client, Sender};
 use hyper::StatusCode;
 use keyraft_client::objects::ObjectClient;
+use keyraft_client::objects::rings::{Listing, Ring, RingName, RingResult};
 use keyraft_core::domain::{ApplicationName, LoginMethod, Name, PartitionId};
+use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, SecretBytes};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -13,6 +15,8 @@ use std::sync::Arc;
 
 /// The sessions that a member keeps, and its lists of a client's partitions.
 const SESSIONS_MAX: usize = 4096;
+/// The versions of all rings whose listings it keeps.
+const KEPT_VERSIONS_MAX: usize = 4 * limits::RING_VERSIONS_MAX;
 
 /// The sessions of all connections. They must not outlast a run of the member, because a restore reuses the indexes
 /// of the log and the ids of objects.
@@ -20,6 +24,14 @@ const SESSIONS_MAX: usize = 4096;
 pub struct Sessions {
     logins: Mutex<BTreeMap<(ApplicationName, PartitionId), ObjectClient<()>>>,
     listed: Mutex<Listed>,
+    rings: Mutex<Rings>,
+}
+
+/// The rings that clients have used, each with the number of its versions.
+#[derive(Default)]
+struct Rings {
+    by_name: BTreeMap<(ApplicationName, PartitionId, RingName), (Arc<Ring>, usize)>,
+    versions: usize,
 }
 
 /// What holds as long as the member's change marker is the same.
@@ -35,6 +47,8 @@ type Partitions = Arc<[(Name, PartitionId)]>;
 /// A client in one of its partitions, for one request.
 pub(crate) struct Session {
     pub objects: ObjectClient<Sender>,
+    client: ApplicationName,
+    marker: Option<u64>,
 }
 
 impl Sessions {
@@ -50,17 +64,17 @@ impl Sessions {
             Some(partition) => partition,
             None => Box::pin(self.find_partition(&client, namespace, marker)).await?,
         };
-        let (mut logins, key) = (self.logins.lock(), (client.name, partition));
+        let (mut logins, key) = (self.logins.lock(), (client.name.clone(), partition));
         let kept = logins.get(&key).map(|login| login.through(client.sender.clone()));
         if let Some(objects) = kept.filter(|objects| objects.login_refusal().is_none()) {
-            return Ok(Session { objects });
+            return Ok(Session { objects, client: client.name, marker });
         }
         let nonce =
             getrandom::u64().map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
         let no_pin = SecretBytes(Vec::new().into());
         let objects = ObjectClient::new(client.sender, nonce).in_partition(partition).with_pin(no_pin);
         insert_bounded(&mut logins, key, objects.through(()));
-        Ok(Session { objects })
+        Ok(Session { objects, client: client.name, marker })
     }
 
     async fn find_partition(
@@ -95,6 +109,29 @@ impl Sessions {
         })
     }
 
+    /// A ring that exists, with a listing that has every change of it that was answered before the request.
+    pub(crate) async fn open_ring(
+        &self,
+        session: &Session,
+        name: RingName,
+    ) -> RingResult<(Arc<Ring>, Listing)> {
+        let key = (session.client.clone(), session.objects.partition(), name);
+        let kept = self.rings.lock().by_name.get(&key).cloned();
+        let (ring, counted) = kept.unwrap_or_else(|| (Arc::new(Ring::new(key.2.clone())), 0));
+        ring.follow(session.marker);
+        let listing = ring.open(&session.objects).await?;
+        let versions = listing.versions.len();
+        if versions != counted {
+            let mut rings = self.rings.lock();
+            if rings.versions + versions > KEPT_VERSIONS_MAX {
+                *rings = Rings::default();
+            }
+            let replaced = rings.by_name.insert(key, (ring.clone(), versions)).map_or(0, |(_, count)| count);
+            rings.versions = rings.versions + versions - replaced;
+        }
+        Ok((ring, listing))
+    }
+
     /// Whatever `work` adds was listed after `marker` was read, so it is at least as recent.
     fn with_listed<T>(&self, marker: Option<u64>, work: impl FnOnce(&mut Listed) -> T) -> Option<T> {
         let (marker, mut listed) = (marker?, self.listed.lock());
@@ -110,10 +147,10 @@ fn select(granted: &[(Name, PartitionId)], namespace: Option<&str>) -> Option<Pa
     granted.iter().find(|(name, _)| namespace.as_ref().is_none_or(|wanted| wanted == name)).map(|(_, id)| *id)
 }
 
-/// An evicted entry only costs its client some calls.
+/// Starting anew drops the entries of clients that have gone, and costs each of the others a few calls.
 fn insert_bounded<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: V) {
     if map.len() >= SESSIONS_MAX {
-        map.pop_last();
+        map.clear();
     }
     map.insert(key, value);
 }
