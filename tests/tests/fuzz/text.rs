@@ -126,7 +126,8 @@ fn transit_keys() {
     let ec = r#"{"creation_time":1,"ec_d":1,"rsa_key":{"N":15,"E":3,"D":3,"Primes":[3,5]},
         "ec_x":48439561293906451759052585252797914202762949526041747995844080717082404635286,
         "ec_y":36134250956749795798585127919587881956611106672985015071877198253568414405109}"#;
-    let pem = to_pem("PRIVATE KEY", &rcgen::KeyPair::generate().expect("a key").serialize_der());
+    let curve = b"\xA0\x0A\x06\x08\x2A\x86\x48\xCE\x3D\x03\x01\x07";
+    let pem = to_pem("EC PRIVATE KEY", &[&b"\x30\x31\x02\x01\x01\x04\x20"[..], &[7; 32], curve].concat());
     let export =
         |kind, key| serde_json::json!({"data": {"keys": {"1": key}, "name": "k", "type": kind}}).to_string();
     let table = format!("Key    Value\nbackup {}\n", data_encoding::BASE64.encode(aes.as_bytes()));

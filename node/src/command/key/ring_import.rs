@@ -78,7 +78,7 @@ pub(super) async fn run(
         added_hmac_keys.len()
     );
     if !additions.is_empty() {
-        text += "\nThe file has the keys in clear, so delete it. No backup has them yet: run 'keyraft backup create'";
+        text += "\nDelete any file with these keys in clear. No backup of the group has them yet: run 'keyraft backup create'";
     }
     let fields = ImportedRing { key_ring: name.to_string(), oldest, newest, added, added_hmac_keys };
     Ok(CommandOutput::new(text, fields).with_warnings(&warnings))
