@@ -235,6 +235,7 @@ mod values;
 mod verdict; // how well a group is
 
 pub use access::grants::{ClientInfo, ClientRole, QuotaScope, Quotas, Resource};
+pub use access::http_logins::{AccessTokenInfo, IssuerKeys, JwtBinding, JwtBindingInfo, NewAccessToken};
 #[cfg(feature = "hsm-member")]
 pub use access::new_client::NewClient;
 pub use access::scope::GrantScope;

@@ -40,7 +40,9 @@ use std::path::Path;
 const LOCAL_CONFIG: &str = "keyraft.toml";
 
 /// The last words of commands that only read.
-const QUERIES: [&str; 11] = [
+const QUERIES: [&str; 13] = [
+    "tokens",
+    "jwt-bindings",
     "list",
     "show",
     "get",

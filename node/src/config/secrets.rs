@@ -31,7 +31,11 @@ impl Config {
         }
         let domain = inputs.take(self.read_cloning_domain());
         let address_host = Arc::new(LinuxHost::default());
-        Some(MemberConfig { address_host: Some(address_host), ..self.member.clone().complete(pin?, domain?) })
+        Some(MemberConfig {
+            address_host: Some(address_host),
+            key_fetcher: Some(Arc::new(crate::serve::key_fetcher::HttpsFetcher)),
+            ..self.member.clone().complete(pin?, domain?)
+        })
     }
 
     pub(crate) fn token_config(&self, pin: Option<Pin>) -> TokenConfig {

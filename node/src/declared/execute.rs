@@ -85,7 +85,7 @@ impl Executor<'_> {
             .await?;
         let holder = records.get(&check.client).and_then(|record| check.limited_holder(record, Clock.unix()));
         holder.map_or(Ok(()), |who| {
-            let why = format!("{who} of other partitions has just given this client a TLS key");
+            let why = format!("{who} of other partitions has just given this client a credential");
             Err(CommandError::refused(why, format!("see 'keyraft client show {}'", check.client)))
         })
     }

@@ -12,6 +12,8 @@ use keyraft_core::domain::{
     AttributeType as A, CertificateUse, GrantScope, HostConfig, KeyAlgorithm, KeyFingerprint, OPTIONS,
     OptionValue, Principal, RING_ID_PREFIX, Resource, Server, UNLIMITED, format_rotation, has_usage,
 };
+use keyraft_core::domain::{IssuerKeys, JwtBinding};
+use keyraft_core::duration::format_seconds;
 use keyraft_protocol::GroupSettings;
 
 /// Print the group's present state as a file for 'keyraft apply'. It has no secrets, generates no keys, and is not a
@@ -206,10 +208,13 @@ fn client(group: &Present, who: &Principal) -> Option<ClientTable> {
         partition,
         role: role.to_string(),
     });
+    let bindings = group.jwt_bindings.iter().filter(|(_, it)| row.is_some_and(|row| row.name == it.client));
     let table = ClientTable {
         kmip: details
             .and_then(|it| it.certificate.as_ref())
             .is_some_and(|it| it.used_by == CertificateUse::Kmip),
+        http: row.is_some_and(|row| row.tls.is_placeholder()),
+        jwt: bindings.map(|(role, it)| (role.clone(), jwt_binding(it.binding.clone()))).collect(),
         login: row.map(|row| row.login.to_string()),
         keys: details.and_then(|it| it.keys).map(|keys| keys.to_string()),
         host_config: row.and_then(|row| row.host_config.clone()),
@@ -219,4 +224,16 @@ fn client(group: &Present, who: &Principal) -> Option<ClientTable> {
     };
     (table != ClientTable::default() && !row.is_some_and(|row| group.is_machine_client(&row.name)))
         .then_some(table)
+}
+
+fn jwt_binding(JwtBinding { issuer, audience, subject, claims, keys, life }: JwtBinding) -> JwtTable {
+    let (keys, jwks_url, discovery_url, ca) = match keys {
+        IssuerKeys::Given(text) => (Some(text), None, None, None),
+        IssuerKeys::Fetched(address) if address.is_discovery => {
+            (None, None, Some(address.url), address.authority)
+        }
+        IssuerKeys::Fetched(address) => (None, Some(address.url), None, address.authority),
+    };
+    let [ttl, max_ttl] = [life.seconds, life.max_seconds].map(|seconds| Some(format_seconds(seconds.into())));
+    JwtTable { issuer, audience, subject, keys, jwks_url, discovery_url, ca, ttl, max_ttl, claims }
 }

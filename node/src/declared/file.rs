@@ -94,11 +94,13 @@ tables! {
         replaces: Option<String>,
         overlap: Option<String>,
         kmip: bool,
+        http: bool,
         login: Option<String>,
         keys: Option<String>,
         host_config: Option<Name>,
         grants: Option<Vec<GrantTable>>,
         quotas: Scalars,
+        jwt: BTreeMap<Name, JwtTable>,
     }
 }
 
@@ -116,6 +118,23 @@ pub(super) struct GrantTable {
     pub role: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow: Option<Vec<String>>,
+}
+
+/// `[clients.NAME.jwt.ROLE]`
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table with an issuer, an audience and a subject")]
+pub(super) struct JwtTable {
+    pub issuer: String,
+    pub audience: String,
+    pub subject: String,
+    pub keys: Option<String>,
+    pub jwks_url: Option<String>,
+    pub discovery_url: Option<String>,
+    pub ca: Option<String>,
+    pub ttl: Option<String>,
+    pub max_ttl: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub claims: BTreeMap<String, String>,
 }
 
 /// Options or quotas, by their names.

@@ -19,6 +19,8 @@ pub struct Present {
     pub(super) partitions: BTreeMap<Name, Partition>,
     pub(super) clients: BTreeMap<Name, ClientRow>,
     pub(super) records: Records,
+    /// By role.
+    pub(super) jwt_bindings: BTreeMap<Name, keyraft_core::domain::BoundRole>,
     /// The roles of each client, its oldest grant first.
     pub(super) grants: BTreeMap<Principal, Vec<(Name, ClientRole)>>,
     /// By client, and under None the defaults.
@@ -73,6 +75,7 @@ impl Present {
             grants,
             quotas,
             is_locked: false,
+            jwt_bindings: BTreeMap::new(),
             retired,
             operators,
             rules,
@@ -89,6 +92,10 @@ impl Present {
             clients: clients.into_iter().map(|row| (row.name.clone(), row)).collect(),
             records: client.client_records(&status).await?,
             quotas: by_client(quotas),
+            jwt_bindings: match status.supports(Feature::AccessTokens) {
+                true => client.jwt_bindings().await?,
+                false => BTreeMap::new(),
+            },
             is_locked: group.locks(&[]).await?.is_some(),
             ..Self::new(status, group.settings().await?, client.request(typed::partitions()).await?)
         };

@@ -5,6 +5,7 @@ pub(crate) mod deployment; // finds out how a member is run
 pub mod event_recorder; // keeps log events for the dashboard
 pub mod http; // the port for monitoring
 mod http_port; // the port for clients of OpenBao's API
+pub(crate) mod key_fetcher; // fetches the keys of the issuers of JWTs
 pub mod supervisor; // restarts a crashed member
 
 use self::http::MonitoringPort;

@@ -80,7 +80,9 @@ pub(super) async fn write_folders(
     for row in clients {
         // A peer that has joined meanwhile has a new client, which needs no second key.
         let is_of_peer = peers.iter().any(|peer| owner(&row.name, &peer.name) == Some(peer.member));
-        if row.name != *own && (is_of_peer || client.is_kmip_client(&row.name).await?) {
+        if row.name != *own
+            && (is_of_peer || row.tls.is_placeholder() || client.is_kmip_client(&row.name).await?)
+        {
             continue;
         }
         let out = if row.name == *own { installation.staged_client() } else { folder("client", &row.name)? };

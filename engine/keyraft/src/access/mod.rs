@@ -16,6 +16,7 @@ pub(crate) mod clients;
 pub mod files; // writes credentials
 pub(crate) mod finality; // whether a revocation is final
 pub(crate) mod grants; // roles and quotas as arguments and results
+pub(crate) mod http_logins; // access tokens and JWT bindings
 #[cfg(feature = "hsm-member")]
 pub(crate) mod new_client; // the credentials of a new client
 #[doc(hidden)]

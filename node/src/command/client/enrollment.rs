@@ -405,17 +405,21 @@ pub struct ClientAdd {
     pub name: ApplicationName,
     /// Directory for the new files key.pem, certificate.pem, authority.pem and, for the PKCS#11 module, client.toml.
     /// With --kmip or --certificate, the default is ./NAME
-    #[arg(long, value_name = "DIR", required_unless_present_any = ["kmip", "certificate"])]
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["kmip", "certificate", "http"])]
     pub out: Option<PathBuf>,
     /// Use the defaults for a KMIP client: a new partition NAME, login by certificate, readable keys, and a
     /// certificate for ten years
     #[arg(long, conflicts_with = "host_config")]
     pub kmip: bool,
+    /// Add a client that only uses the HTTP port, with access tokens or JWTs. It gets no folder, and needs no PIN. Without
+    /// --partition, it is the officer of a new partition NAME
+    #[arg(long, conflicts_with_all = ["out", "kmip", "host_config", "keys", "replace", "encrypted", "key_type", "days"])]
+    pub http: bool,
     /// Bind the application to this host configuration
     #[arg(long, value_name = "NAME")]
     pub host_config: Option<Name>,
-    /// Give the client access to this existing partition only. With neither --partition nor --kmip, the client is an
-    /// officer of the partition 'default'
+    /// Give the client access to this existing partition only. Without --partition, --kmip and --http, the client is
+    /// an officer of the partition 'default'
     #[arg(long, value_name = "NAME")]
     pub partition: Option<Name>,
     /// The client's role in the partition of --partition. By default user, or officer with --kmip
@@ -440,6 +444,8 @@ fn purpose_of(add: &ClientAdd) -> Result<EnrollmentPurpose> {
     }
     let (partition, login, keys) = if add.kmip {
         (None, LoginMethod::Certificate, KeyDefaults::Readable)
+    } else if add.http {
+        (None, LoginMethod::Certificate, KeyDefaults::Protected)
     } else {
         (Some(default_partition()), LoginMethod::Pin, KeyDefaults::Protected)
     };
@@ -459,7 +465,12 @@ pub(crate) async fn add_or_replace(client: Requests<'_>, add: &ClientAdd) -> Res
     let ClientAdd { name, options, .. } = add;
     let out = &add.out.clone().unwrap_or_else(|| name.to_string().into());
     let is_plain = !add.kmip && add.keys.is_none() && *options == CertificateOptions::default();
-    Folder { name, out, is_for_kmip: add.kmip, is_plain, options }.enroll(client, purpose_of(add)?).await
+    match purpose_of(add)? {
+        EnrollmentPurpose::Add(new) if add.http => super::http_logins::add(client, name, new).await,
+        purpose => {
+            Folder { name, out, is_for_kmip: add.kmip, is_plain, options }.enroll(client, purpose).await
+        }
+    }
 }
 
 /// `client add` for an officer of `default`.
@@ -473,6 +484,7 @@ pub(crate) async fn add_client(
         name: name.clone(),
         out: Some(out.into()),
         kmip: false,
+        http: false,
         host_config,
         partition: None,
         role: None,

@@ -107,7 +107,7 @@ fn list_clients(
     let (mut rows, mut json) = (Vec::new(), Vec::new());
     for row in clients {
         let roles = grants.remove(&Principal::of_application(&row.name)).unwrap_or_default();
-        let (login, key) = (row.login.to_string(), hex(&row.tls.0));
+        let (login, key) = (row.login.to_string(), tls_key(row).unwrap_or("-".into()));
         let fields = Client::new(row.name.to_string(), Some(row), details.get(&row.name), Some(&roles));
         let keys = fields.details.keys.as_deref().unwrap_or("-").into();
         let expires =
@@ -173,6 +173,11 @@ fn show_client(
     CommandOutput::new(name_value_table(lines), json)
 }
 
+/// None for a client that only uses the HTTP port.
+fn tls_key(row: &ClientRow) -> Option<String> {
+    (!row.tls.is_placeholder()).then(|| hex(&row.tls.0))
+}
+
 fn initial_role() -> (String, ClientRole, Option<GrantScope>) {
     (PartitionId::DEFAULT_NAME.into(), ClientRole::Officer, None)
 }
@@ -189,7 +194,7 @@ fields! {
     struct Clients { clients: Vec<Client>, socket_users: Vec<Grants> }
     struct Client(name: String, row: Option<&ClientRow>, details: Option<&ClientRecord>, roles: Option<&Roles>) {
         client: String = name,
-        key: Option<String> = row.map(|row| hex(&row.tls.0)),
+        key: Option<String> = row.and_then(tls_key),
         login: String = row.map_or("pin".into(), |row| row.login.to_string()),
         host_config: Option<Name> = row.and_then(|row| row.host_config.clone()),
         grants: Option<BTreeMap<String, String>> = roles.map(roles_json),

@@ -11,6 +11,7 @@
 pub(crate) mod enrollment; // `client add` and `client renew`
 pub(crate) mod files; // the requests, certificates and keys of clients
 mod grants; // the roles and the quotas of clients
+pub(crate) mod http_logins; // access tokens and JWT bindings
 mod scope; // `--allow`
 
 use super::prelude::*;
@@ -33,7 +34,8 @@ pub enum ClientCommand {
         #[arg(value_name = "SOCKET")]
         sockets: Vec<PathBuf>,
     },
-    /// Add an application on another machine, or a KMIP client: create its key and a certificate signed by the group
+    /// Add an application on another machine, or a KMIP client: create its key and a certificate signed by the group. A
+    /// client of the HTTP port needs neither
     Add(ClientAdd),
     /// Give a client a new certificate. The old one works during an overlap, and the client keeps its keys and settings
     Renew {
@@ -111,6 +113,8 @@ pub enum ClientCommand {
         #[arg(long, visible_alias = "http")]
         kmip: bool,
     },
+    #[command(flatten)]
+    HttpLogin(http_logins::HttpLoginCommand),
     /// Limit the objects, bytes, connections and calls of clients
     #[command(subcommand)]
     Quota(QuotaCommand),
@@ -157,6 +161,7 @@ impl Action for ClientCommand {
         "client add web --out web/ --partition tls",
         "client add db --kmip",
         "client add idrac --kmip --csr idrac.csr --days 1825",
+        "client add shop --http",
         "client renew db --out db-new/ --overlap 7d",
         "client list",
         "client show web",
@@ -166,6 +171,12 @@ impl Action for ClientCommand {
         "client revoke web --partition default",
         "client set web --login certificate",
         "client set db --keys readable",
+        "client token shop --ttl 8h",
+        "client tokens shop",
+        "client revoke-token shop --all",
+        "client bind-jwt shop --issuer https://kubernetes.default.svc --audience keyraft --subject system:serviceaccount:shop:web --keys jwks.json",
+        "client unbind-jwt shop",
+        "client jwt-bindings",
         "client authority",
         "client quota list",
         "client quota set web --objects 100 --calls 500",
@@ -177,6 +188,7 @@ impl Action for ClientCommand {
     const VERB_TASKS: &[(&str, &str)] = &[
         ("Everyday commands", "list show add renew config authority"),
         ("Manage access", "grant revoke set quota resume"),
+        ("Logins at the HTTP port", "token tokens revoke-token bind-jwt unbind-jwt jwt-bindings"),
         ("Dangerous commands", "remove"),
     ];
 
@@ -209,6 +221,7 @@ impl Action for ClientCommand {
                 let folder = Folder { name, out, is_for_kmip: *kmip, is_plain: false, options };
                 folder.enroll(client, EnrollmentPurpose::Renew { overlap_seconds: *overlap }).await
             }
+            Self::HttpLogin(command) => command.run(client, global).await,
             Self::Quota(quota) => quota.run(client, global).await,
             Self::Grant { client: who, partition, role, allow } => {
                 set_role(client, who, partition, Some(*role), allow).await

@@ -1,5 +1,6 @@
 //! Applications, the users of sockets, and their grants.
 
+use super::jwt_bindings::{Bindings, parse_bindings};
 use super::keys::parse_fingerprint;
 use super::partitions::parse_quotas;
 use super::tls_keys::{parse_certificate, parse_request};
@@ -8,6 +9,7 @@ use crate::cli::global::default_partition;
 use crate::command::client::{parse_login, parse_overlap};
 use crate::command::prelude::*;
 use crate::declared::file::{ClientTable, GrantTable, KeyPath};
+use keyraft_core::domain::HttpLoginChange;
 use keyraft_core::domain::machine_client::has_machine_name;
 use keyraft_core::domain::{
     ClientChange, ClientRole, Feature, Fingerprint, GrantScope, KeyDefaults, LoginMethod, ManagementChange,
@@ -114,7 +116,20 @@ impl Planner<'_> {
         );
         let tls_key = at.parse("tls_key", &table.tls_key, parse_fingerprint)?;
         let overlap = at.parse("overlap", &table.overlap, parse_overlap)?;
-        Ok(Application { at, name, table, login, keys, own_key, tls_key, overlap })
+        let bindings = parse_bindings(at, &table.jwt)?;
+        if table.http && (table.kmip || own_key.is_some() || tls_key.is_some()) {
+            return Err(at
+                .join("http")
+                .invalid("such a client has no TLS key: remove http, or kmip and the key"));
+        }
+        let needs_no_pin = table.http || !bindings.is_empty();
+        if needs_no_pin && login == Some(LoginMethod::Pin) {
+            return Err(at.join("login").invalid("the HTTP port has no PIN: use \"certificate\""));
+        }
+        let login = login.or(needs_no_pin
+            .then_some(LoginMethod::Certificate)
+            .filter(|_| !self.group.clients.contains_key(&name)));
+        Ok(Application { at, name, table, login, keys, own_key, tls_key, overlap, bindings })
     }
 
     fn add_application(&mut self, client: &Application<'_>, grants: &Grants) -> Planned {
@@ -153,9 +168,13 @@ impl Planner<'_> {
         self.check_not_revoked(client)?;
         let request = match &client.own_key {
             Some(key) => self.enrollment(client, key, EnrollmentPurpose::Add(new))?,
+            None if table.http => {
+                Request::Manage(ManagementChange::HttpLogin(name.clone(), HttpLoginChange::AddClient(new)))
+            }
             None => Request::AddClient { name: name.clone(), new, is_for_kmip: table.kmip },
         };
         self.add(Verb::Create.of("client", name, detail), request);
+        self.put_bindings(client)?;
         let has_pin = self.group.partitions.get(&partition).is_some_and(|it| it.row.user_pin)
             || self.file.partitions.get(&partition).is_some_and(|it| it.initial_pin_file.is_some());
         if login == LoginMethod::Pin && !has_pin {
@@ -193,6 +212,7 @@ impl Planner<'_> {
             self.add(Verb::Change.of("client", name, "complete its folder"), request);
         }
         self.end_old_keys(client);
+        self.end_bindings(name, &client.bindings);
         self.set_login(client, row, LoginMethod::Pin);
         self.set_key_defaults(client, KeyDefaults::Protected);
         self.end_grants(&who, grants);
@@ -205,6 +225,7 @@ impl Planner<'_> {
         let (held, start) = (group.grants_of(&who), self.plan.steps.len());
         self.renew(client, row)?;
         self.set_login(client, row, LoginMethod::Certificate);
+        self.put_bindings(client)?;
         let credentials = self.plan.steps.len() - start;
         self.check_holders(client, row, grants)?;
         self.give_grants(&who, &held, grants);
@@ -335,6 +356,7 @@ impl Planner<'_> {
                 // A later client with its name could not fetch the keys that it has registered by KMIP.
                 self.keep(what, format!("it owns objects, so it only loses its grants. {command}"));
                 self.bind(row, None);
+                self.end_bindings(name, &Bindings::new());
             }
             self.end_grants(who, &[]);
             self.set_client_quotas(who, BTreeMap::new())?;
@@ -367,7 +389,12 @@ fn check_socket_user(at: &KeyPath, table: &ClientTable) -> Planned {
         &table.login,
         &table.keys,
     ];
-    if table.kmip || table.host_config.is_some() || texts.iter().any(|text| text.is_some()) {
+    if table.kmip
+        || table.http
+        || !table.jwt.is_empty()
+        || table.host_config.is_some()
+        || texts.iter().any(|text| text.is_some())
+    {
         return Err(at.invalid("a user of sockets has only grants and quotas"));
     }
     if table.grants.as_ref().is_some_and(Vec::is_empty) {

@@ -2,6 +2,7 @@
 //! that the group is known to refuse is left out with its fault, so that it delays neither revocations nor other teams.
 
 mod clients; // clients and their grants
+mod jwt_bindings; // the JWT bindings of clients
 mod keys; // keys and key rings
 mod partitions; // partitions, their PINs, and all quotas
 mod scopes; // what grants name
@@ -21,6 +22,7 @@ use crate::command::key_ring::RingPlace;
 use crate::exit::Exit;
 use keyraft_client::objects::rings::{RingChange, RingSpec};
 use keyraft_core::clock::UnixMillis;
+use keyraft_core::domain::HttpLoginChange;
 use keyraft_core::domain::{
     ClientChange, ClientRole, GrantScope, GroupOption, KeyAlgorithm, KeyDefaults, LoginMethod,
     ManagementChange, ManagementChange as M, Name, NewClient, Options, PartitionChange as P, Principal, Role,
@@ -156,6 +158,7 @@ struct Application<'a> {
     tls_key: Option<String>,
     /// In seconds.
     overlap: Option<u32>,
+    bindings: jwt_bindings::Bindings,
 }
 
 fn role_in(grants: &[(Name, ClientRole)], partition: &Name) -> Option<ClientRole> {
@@ -191,6 +194,7 @@ pub fn plan(file: &Declared, group: &Present, context: &Context) -> Planned<Plan
     planner.prune_host_configs(false);
     planner.put_host_configs()?;
     planner.put_partitions()?;
+    planner.check_roles()?;
     planner.put_clients()?;
     planner.set_default_quotas()?;
     planner.prune_clients()?;
@@ -302,6 +306,7 @@ impl Step {
                 change,
                 M::Partition(_, P::Revoke(_))
                     | M::RevokeOldKeys(_)
+                    | M::HttpLogin(_, HttpLoginChange::Unbind(_))
                     | M::SetLogin { method: LoginMethod::Pin, .. }
                     | M::Client(_, ClientChange::SetKeys(KeyDefaults::Protected))
             ),
@@ -325,6 +330,7 @@ impl Step {
                 M::BindClient { client: name, .. }
                 | M::SetLogin { client: name, .. }
                 | M::Client(name, _)
+                | M::HttpLogin(name, _)
                 | M::RevokeOldKeys(name),
             )
             | Request::Enroll(Enrollment { name, .. })
@@ -336,6 +342,7 @@ impl Step {
     fn new_client(&self) -> Option<&NewClient> {
         match &self.request {
             Request::AddClient { new, .. }
+            | Request::Manage(M::HttpLogin(_, HttpLoginChange::AddClient(new)))
             | Request::Enroll(Enrollment { purpose: EnrollmentPurpose::Add(new), .. }) => Some(new),
             _ => None,
         }

@@ -34,11 +34,13 @@ pub(in crate::declared) struct HolderCheck {
 impl HolderCheck {
     /// The limited operator that has listed a working key which the file does not name.
     pub fn limited_holder<'a>(&self, record: &'a ClientRecord, now: UnixMillis) -> Option<&'a Principal> {
-        let works = |tls| record.details.overlaps.get(tls).is_none_or(|end| now < *end);
+        let works = |tls: &Fingerprint| {
+            !tls.is_placeholder() && record.details.overlaps.get(tls).is_none_or(|end| now < *end)
+        };
         let mut issuers = record.origin.issuers.iter();
         let found = issuers
-            .find(|(tls, issuer)| issuer.was_limited && works(*tls) && self.named_key != Some(hex(&tls.0)));
-        found.map(|(_, issuer)| &issuer.who)
+            .find(|(tls, issuer)| issuer.was_limited && works(tls) && self.named_key != Some(hex(&tls.0)));
+        found.map(|(_, issuer)| &issuer.who).or(record.limited_login_issuer.as_ref())
     }
 }
 
@@ -150,6 +152,15 @@ impl Planner<'_> {
             return Ok(());
         };
         let record = self.group.records.get(name).cloned().unwrap_or_default();
+        if let Some(who) = &record.limited_login_issuer {
+            let why = format!(
+                "{who} of other partitions has given this client an access token or a JWT binding, so it gets no role in {gained}"
+            );
+            let help = format!(
+                "end them with 'keyraft client revoke-token {name} --all' and 'keyraft client unbind-jwt {name}'"
+            );
+            return Err(client.at.refused(why, help));
+        }
         let has_ended = |tls: &Fingerprint| {
             client.ends_old_keys()
                 || record.details.overlaps.get(tls).is_some_and(|end| *end <= self.context.now)
@@ -157,7 +168,7 @@ impl Planner<'_> {
         let is_replaced = client.ends_old_keys() && client.own_key.is_some();
         let keys = (!is_replaced).then_some(row.tls).into_iter();
         let keys = keys.chain(record.old_keys.iter().copied().filter(|tls| !has_ended(tls)));
-        for tls in keys.filter(|tls| !client.names_key(*tls)) {
+        for tls in keys.filter(|tls| !client.names_key(*tls) && !tls.is_placeholder()) {
             let Some(who) = self.limited_holder(&record, tls, &held) else { continue };
             let why = format!(
                 "{who} of other partitions may have a TLS key of this client, so it gets no role in {gained}"
@@ -172,6 +183,7 @@ impl Planner<'_> {
             return Err(client.at.refused(why, help));
         }
         if !client.names_key(row.tls)
+            && !row.tls.is_placeholder()
             && !is_replaced
             && held.iter().all(|(it, _)| role_in(declared, it).is_none())
         {

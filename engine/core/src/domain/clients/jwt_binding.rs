@@ -1,7 +1,7 @@
 //! JWT bindings: which JWTs log in as a client.
 
 use crate::domain::{ApplicationName, Fingerprint, KeyIssuer, LogIndex, TokenLife, listed};
-use crate::{codec, limits};
+use crate::{codec, escape, limits};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -68,8 +68,11 @@ impl JwtBinding {
         let claims =
             self.claims.iter().flat_map(|(name, value)| [("a claim", &**name), ("a claim", &**value)]);
         for (what, text) in named.into_iter().chain(claims) {
-            if text.is_empty() || text.len() > limits::TEXT_MAX_BYTES {
-                return Err(format!("{what} of a JWT binding has 1 to {} bytes", limits::TEXT_MAX_BYTES));
+            if text.is_empty() || text.len() > limits::TEXT_MAX_BYTES || text.chars().any(escape::is_needed) {
+                return Err(format!(
+                    "{what} of a JWT binding has 1 to {} bytes without control characters",
+                    limits::TEXT_MAX_BYTES
+                ));
             }
             if text.contains('*') {
                 return Err(format!(
@@ -99,6 +102,25 @@ impl JwtBinding {
 }
 
 impl IssuerKeys {
+    /// From what an operator gives. Files that differ only in their line ends and indentation give the same binding.
+    ///
+    /// # Errors
+    /// It is not exactly one source of keys.
+    pub fn of(
+        keys: Option<String>,
+        jwks_url: Option<String>,
+        discovery_url: Option<String>,
+        authority: Option<String>,
+    ) -> Result<Self, String> {
+        let normal = |text: String| Vec::from_iter(text.trim().lines().map(str::trim)).join("\n");
+        match (keys, jwks_url, discovery_url, authority.map(normal)) {
+            (Some(text), None, None, None) => Ok(Self::Given(normal(text))),
+            (None, Some(url), None, authority) => Ok(Self::Fetched(KeyAddress { url, is_discovery: false, authority })),
+            (None, None, Some(url), authority) => Ok(Self::Fetched(KeyAddress { url, is_discovery: true, authority })),
+            _ => Err("a JWT binding needs one of keys, jwks_url and discovery_url, and has a ca only with an address".into()),
+        }
+    }
+
     fn check(&self) -> Result<(), String> {
         let text = match self {
             Self::Given(text) => text.as_str(),
