@@ -18,7 +18,7 @@ pub(super) fn is_valid(state: &State, row: &StoredToken, now: UnixMillis) -> boo
         TokenOrigin::Certificate(tls) => state.accepts_client(&row.token.client, tls, now),
         TokenOrigin::Operator(_) | TokenOrigin::Jwt { .. } => true,
     };
-    has_key && row.token.is_current(now) && state.check_token(row).is_ok()
+    has_key && row.token.is_current(now) && state.check_access_token(row).is_ok()
 }
 
 pub(super) fn addition(row: &StoredToken) -> TokenChange {

@@ -323,7 +323,7 @@ impl AccessTokens {
         let (hash, generation) = (text.hash(), state.token_generation(client));
         let token = AccessToken::new(hash, client.clone(), origin, life, now);
         let row = StoredToken { hash, token: token.clone(), generation, is_revoked: false };
-        state.check_token(&row).map_err(forbidden)?;
+        state.check_access_token(&row).map_err(forbidden)?;
         self.limit_rate(client).await?;
         self.commit_or_hold(held::addition(&row), has_quorum).await?;
         Ok((text, ValidToken { token, now }))

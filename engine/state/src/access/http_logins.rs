@@ -1,7 +1,7 @@
 //! Access tokens and JWT bindings.
 //!
 //! A member may propose a login long after it has checked it, because it had no quorum. So a token names all that it
-//! rests on: its client's generation, and its TLS key or binding. [`State::check_token`] compares these when the token
+//! rests on: its client's generation, and its TLS key or binding. [`State::check_access_token`] compares these when the token
 //! is added, and whenever it is used.
 //!
 //! Invariant: each token that is not revoked passes that check, and each binding names an existing client.
@@ -53,7 +53,7 @@ impl State {
     ///
     /// # Errors
     /// It was revoked, or what it rests on has ended.
-    pub fn check_token(&self, row: &StoredToken) -> Result<(), Rejection> {
+    pub fn check_access_token(&self, row: &StoredToken) -> Result<(), Rejection> {
         let client = &row.token.client;
         self.check_needs_no_pin(client)?;
         let has_origin = match &row.token.origin {
@@ -116,7 +116,7 @@ impl State {
                     return Err(malformed("the fields of an access token contradict each other"));
                 }
                 let row = StoredToken { hash, token: *token, generation, is_revoked: false };
-                self.check_token(&row)?;
+                self.check_access_token(&row)?;
                 match self.http_logins.tokens.get(row.token.accessor) {
                     // Its member may have renewed it before it learned that the first attempt had succeeded.
                     Some(known) if known.hash == hash => {
@@ -129,7 +129,7 @@ impl State {
             }
             TokenChange::Renew(client, accessor, expires) => {
                 let mut row = self.token_of(&client, accessor)?;
-                self.check_token(&row)?;
+                self.check_access_token(&row)?;
                 row.token.expires = expires.min(row.token.latest_expiry()).max(row.token.expires);
                 self.http_logins.tokens.put(row);
             }
@@ -246,7 +246,7 @@ impl State {
     pub(super) fn forget_ended_tokens(&mut self, client: &ApplicationName) {
         let all = self.http_logins.tokens.clone();
         for row in all.of(client) {
-            if self.check_token(&StoredToken { is_revoked: false, ..row.clone() }).is_err() {
+            if self.check_access_token(&StoredToken { is_revoked: false, ..row.clone() }).is_err() {
                 self.http_logins.tokens.remove(row.token.accessor);
             }
         }

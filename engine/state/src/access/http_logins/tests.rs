@@ -89,7 +89,7 @@ fn commit(state: &mut State, logins: &[Command]) {
 
 fn valid(state: &State) -> Vec<u8> {
     let rows = state.access_tokens().after(None).filter(|row| !row.is_revoked);
-    rows.inspect(|row| assert_eq!(state.check_token(row), Ok(()))).map(|row| row.hash.0[0]).collect()
+    rows.inspect(|row| assert_eq!(state.check_access_token(row), Ok(()))).map(|row| row.hash.0[0]).collect()
 }
 
 #[test]
