@@ -41,6 +41,8 @@ fn one_encrypts_and_another_decrypts(root: &Group) -> Result<(), Error> {
     }
     assert_refused(shop.find_key_ring("cards"), "'cards'");
     assert_refused(billing.key_ring("third", KeySpec::aes(256)), "'third'");
+    let reader = add(root, "reader", ClientRole::Officer, "ring:cards=decrypt")?;
+    assert_refused(reader.find_key_ring("cards")?.rotate(), "ring:cards=manage");
     assert_refused(shop.values().get("orders"), "values:orders=read");
 
     billing.key_ring("new", KeySpec::aes(256))?;

@@ -271,7 +271,7 @@ async fn is_protected<R: SendRequest>(client: &ObjectClient<R>, version: &Versio
     }
     // Only operators may list the protected keys. Others learn of it when a change of no attribute is refused.
     match client.set_attributes(object, &Attributes::new()).await {
-        Err(failure) if failure.ckr() == CKR_ACTION_PROHIBITED => {
+        Err(failure) if failure.ckr() == CKR_ACTION_PROHIBITED && !failure.is_outside_scope => {
             let label = version.name.label();
             let message = format!(
                 "'{label}' is protected or not modifiable, so only an operator rotates or deletes its key ring"
