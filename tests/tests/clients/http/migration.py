@@ -174,7 +174,7 @@ def import_into_changed_rings(old, new):
 
 
 def resume_an_import(old, new):
-    """The backup is longer than other key files may be. A limit on the group's objects interrupts its import."""
+    """The backup is longer than other key files may be. A quota interrupts its import."""
     backup = json.loads(base64.b64decode(old.send("GET", "transit/backup/Old_orders.eu").data["backup"]))
     blank, first, last = backup["archived_keys"]["keys"]
     count = 100
@@ -183,9 +183,13 @@ def resume_an_import(old, new):
     backup["policy"] |= {"name": "many", "keys": {str(count): last}, "latest_version": count}
     file = base64.b64encode(json.dumps(backup, separators=(",", ":")).encode()).decode()
     assert len(file) > 2**20
-    added = imported(file)["added"]
-    assert added == list(range(1, count + 1))
+    present = len(json.loads(run("keyraft", "--json", "key", "list", "--partition", "other"))["objects"])
+    run("keyraft", "partition", "set", "other", "--objects", str(present + 100))
+    refuse(file, "33 of 100 versions are done")
     assert new.send("POST", "transit/encrypt/many", {"plaintext": DATA}).data["key_version"] == count
+    run("keyraft", "partition", "set", "other", "--objects", "1000")
+    assert imported(file)["added"] == list(range(1, count - 32))
+    assert len(new.send("GET", "transit/keys/many").data["keys"]) == count
 
 
 def main():
