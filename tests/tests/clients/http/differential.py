@@ -9,12 +9,11 @@ import json
 import os
 import sys
 from dataclasses import dataclass
-from pathlib import Path
 from urllib.parse import quote
 
 import differences
 import sequences
-from servers import AUDIENCE, ISSUER, SUBJECT, Issuer, Server, add_client, member_urls, openbao, run
+from servers import AUDIENCE, ISSUER, SUBJECT, Issuer, Server, add_client, bind_jwt, member_urls, openbao
 from side import Side
 
 SEEDS = "0..48"
@@ -122,8 +121,7 @@ def set_up_logins(reference, issuer):
     reference.change("POST", "auth/jwt/config", {"jwt_validation_pubkeys": [issuer.pem()], "bound_issuer": ISSUER})
     binding = {"role_type": "jwt", "bound_audiences": [AUDIENCE], "bound_subject": SUBJECT, "user_claim": "sub"}
     reference.change("POST", "auth/jwt/role/job", binding | {"token_policies": ["job"], "token_ttl": "1h", "token_max_ttl": "24h"})
-    Path("issuer.json").write_text(issuer.jwks())
-    run("keyraft", "BIND")
+    bind_jwt("job", issuer)
     return {
         "proper": issuer.jwt(),
         "expired": issuer.jwt(exp=1_000_000_000),

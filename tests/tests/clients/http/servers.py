@@ -77,8 +77,14 @@ def run(*command, **options):
 
 def add_client(name):
     """Adds an officer of a new partition with the same name, and returns a token."""
-    run("keyraft", "client", "add", name, "--kmip")
-    return json.loads(run("keyraft", "--json", "client", "token", name))["token"]
+    run("keyraft", "client", "add", name, "--http")
+    return run("keyraft", "client", "token", name, "--ttl", "1d").strip()
+
+
+def bind_jwt(client, issuer):
+    Path("issuer.json").write_text(issuer.jwks())
+    binding = ["--issuer", ISSUER, "--audience", AUDIENCE, "--subject", SUBJECT, "--keys", "issuer.json"]
+    run("keyraft", "client", "bind-jwt", client, *binding)
 
 
 def member_urls():
