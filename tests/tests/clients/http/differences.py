@@ -1,5 +1,7 @@
 """The differences from OpenBao that the differential test allows. Each names a row of the manual's table."""
 
+import re
+
 from servers import MANUAL
 
 # (row, keyraft's status, whether it applies to a request and to OpenBao's description of its key).
@@ -38,14 +40,57 @@ def names_a_reason(answer):
     return any(answer.body.get("errors", [])) or all(item.get("error") for item in data_of(answer).get("batch_results", [{}]))
 
 
+def replace(answer, name, value):
+    if name in data_of(answer):
+        answer.body["data"][name] = value
+
+
+def number(value):
+    """A field as a number, or None."""
+    return int(value) if re.fullmatch(r"-?\d+", str(value)) else None
+
+
+@refusal("namespaces", 403)
+def other_namespace(request, key):
+    return "X-Vault-Namespace" in request.headers
+
+
+@refusal("response wrapping", 400)
+def response_wrapping(request, key):
+    return "X-Vault-Wrap-TTL" in request.headers
+
+
+@refusal("paths", 400)
+def dots_in_a_path(request, key):
+    return "/../" in request.path
+
+
 @refusal("key types", 400)
-def other_key_type(request, key):
+def chacha20(request, key):
     return is_write(request, "transit/keys") and request.fields.get("type") == "chacha20-poly1305"
+
+
+@refusal("key types", 400)
+def rsa_encryption(request, key):
+    routes = ("transit/encrypt", "transit/decrypt", "transit/rewrap", "transit/datakey")
+    return key and key["type"].startswith("rsa") and any(is_write(request, route) for route in routes)
+
+
+@adjustment("key types")
+def rsa_description(request, openbao, keyraft):
+    if data_of(openbao).get("type", "").startswith("rsa"):
+        replace(openbao, "supports_encryption", False)
+        replace(openbao, "supports_decryption", False)
 
 
 @refusal("derived keys", 400)
 def derived_key(request, key):
     return is_write(request, "transit/keys") and request.fields.get("derived") is True
+
+
+@adjustment("derived keys")
+def derivation_in_the_description(request, openbao, keyraft):
+    replace(openbao, "supports_derivation", False)
 
 
 @refusal("export", 400)
@@ -58,14 +103,44 @@ def creation_by_encrypting(request, key):
     return is_write(request, "transit/encrypt") and key is None
 
 
-@refusal("response wrapping", 400)
-def response_wrapping(request, key):
-    return "X-Vault-Wrap-TTL" in request.headers
+@adjustment("trimming")
+def nothing_was_trimmed(request, openbao, keyraft):
+    if data_of(openbao).get("min_available_version") == 1:
+        replace(openbao, "min_available_version", 0)
 
 
-@refusal("paths", 400)
-def dots_in_a_path(request, key):
-    return "/../" in request.path
+@refusal("versions of secrets", 400)
+def many_versions(request, key):
+    return (number(request.fields.get("max_versions")) or 0) not in range(11)
+
+
+@refusal("contents of secrets", 400)
+def null_content(request, key):
+    return is_write(request, "secret/data") and request.fields.get("data", {}) is None
+
+
+@adjustment("metadata")
+def versions_of_metadata(request, openbao, keyraft):
+    data_of(openbao).pop("current_metadata_version", None)
+
+
+@adjustment("policies")
+def policies(request, openbao, keyraft):
+    for fields in token_fields(request, openbao):
+        fields.update({name: ["default"] for name in ("policies", "token_policies") if name in fields})
+
+
+@adjustment("tokens")
+def identity(request, openbao, keyraft):
+    for fields in token_fields(request, openbao):
+        fields["entity_id"] = ""
+        fields["metadata" if "metadata" in fields else "meta"]["client"] = "job"
+        if "display_name" in fields:
+            fields["display_name"] = "job"
+
+
+def token_fields(request, answer):
+    return [answer.body["auth"] or answer.body["data"]] if request.route.startswith("auth/") and answer.status == 200 else []
 
 
 @adjustment("bad input")

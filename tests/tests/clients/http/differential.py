@@ -13,7 +13,17 @@ from urllib.parse import quote
 
 import differences
 import sequences
-from servers import AUDIENCE, ISSUER, SUBJECT, Issuer, Server, add_client, bind_jwt, member_urls, openbao
+from servers import (
+    AUDIENCE,
+    ISSUER,
+    SUBJECT,
+    Issuer,
+    Server,
+    add_client,
+    bind_jwt,
+    member_urls,
+    openbao,
+)
 from side import Side
 
 SEEDS = "0..48"
@@ -90,6 +100,10 @@ class Comparison:
                 return Mismatch(request, (row, request.route, actual.status), f"the manual: {status} ({row})\nkeyraft: {actual}")
         expected = reference.send(request)
         text = "\n".join(f"{name}: {it.status} {json.dumps(it.body)}" for name, it in (("OpenBao", expected), ("keyraft", actual)))
+        if reference.bad_signatures or group.bad_signatures:
+            text = f"these do not verify:\nOpenBao: {reference.bad_signatures}\nkeyraft: {group.bad_signatures}"
+            reference.bad_signatures, group.bad_signatures = [], []
+            return Mismatch(request, (request.route, "signature"), text)
         self.statuses[request.route, expected.status] += 1
         for row, adjust in differences.ADJUSTMENTS:
             before = copy.deepcopy((expected, actual))

@@ -17,7 +17,17 @@ from threading import Event
 from urllib.parse import urlsplit
 
 import hvac
-from servers import MANUAL, Issuer, Server, bind_jwt, daemon, free_port, member_urls, run, wait_until
+from servers import (
+    MANUAL,
+    Issuer,
+    Server,
+    bind_jwt,
+    daemon,
+    free_port,
+    member_urls,
+    run,
+    wait_until,
+)
 
 PORT = free_port()
 PAGE = (MANUAL / "how-to/http.md").read_text()

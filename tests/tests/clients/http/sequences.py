@@ -8,8 +8,10 @@ import base64
 import random
 from dataclasses import dataclass, field
 
+from signatures import HASHES
+
 KEY_TYPES = ["aes256-gcm96", "aes128-gcm96", "ecdsa-p256", "ecdsa-p384", "ecdsa-p521", "ed25519", "rsa-2048", "hmac"]
-HASH_BYTES = {"sha2-224": 28, "sha2-256": 32, "sha2-384": 48, "sha2-512": 64}
+HASH_BYTES = {name: kind.digest_size for name, kind in HASHES.items()}
 MERGE_PATCH = {"Content-Type": "application/merge-patch+json"}
 SECRETS = ["a", "a", "a", "a", "a/b", "a/b/c", "Db_1.x", "%C3%A4%20b"]
 ABSENT = object()
@@ -232,7 +234,7 @@ class Transit(Sequence):
         self.add("write", f"transit/datakey/{self.value(['plaintext', 'wrapped'], ['other'])}/{self.name()}", body)
 
     def hash_name(self, given):
-        return self.value(["sha2-256", *HASH_BYTES], ["md5", "sha1", "sha3-256"], given)
+        return self.value(["sha2-256", *HASH_BYTES], ["md5", "none"], given)
 
     def path_and_hash(self, route, names):
         """The hash is named in the path, or in one of these fields."""
@@ -326,6 +328,9 @@ class Secrets(Sequence):
         version = self.value([0, 1, 1, 2, 3, 5], [99, -1, "x"], given=0.5)
         self.add("GET", self.path("data") + ("" if version is ABSENT else f"?version={version}"))
 
+    def get_subkeys(self):
+        self.add("GET", self.path("subkeys") + self.one_of("", "?depth=1", "?version=1&depth=2"))
+
     def delete(self):
         self.add("DELETE", self.path("data"))
 
@@ -337,7 +342,7 @@ class Secrets(Sequence):
     def settings(self):
         labels = [{}, {"owner": "a"}, {"owner": "b", "team": "ä"}, {"number": 1}]
         return present(
-            max_versions=self.number([0, 1, 2, 3, 12], given=0.5),
+            max_versions=self.number([0, 1, 2, 3, 10], given=0.5),
             cas_required=self.flag(given=0.2),
             delete_version_after=self.value([0, "0s", "1h", 7200, "90m", "30d"], ["soon", "-1h"], given=0.3),
             custom_metadata=self.value(labels, ["text", {"owner": ""}, {"owner": {"a": 1}}, {"owner": None}, None], given=0.4),
@@ -362,6 +367,7 @@ class Secrets(Sequence):
         return self.draw({
             self.put: 8, self.put_many: 0.5, self.patch: 3, self.get: 8, self.delete: 1.5, self.change_versions: 4,
             self.put_metadata: 2, self.patch_metadata: 1, self.get_metadata: 4, self.erase: 0.7, self.list: 2, self.stray: 0.7,
+            self.get_subkeys: 1,
         }, 50)
 
 

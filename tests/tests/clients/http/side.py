@@ -42,6 +42,7 @@ class Side:
         # The names of random values that a later answer may repeat.
         self.names = {}
         self.plaintexts = set()
+        self.bad_signatures = []
 
     def resolve(self, value):
         if isinstance(value, Result):
@@ -64,14 +65,13 @@ class Side:
 
     def verify_signatures(self, request, data):
         description = self.server.send("GET", f"transit/keys/{request.key}", member=request.member + 1).data
-        options = request.fields | {"hash_algorithm": name for name in request.path.split("/")[3:]}
+        options = request.fields | dict(zip(["hash_algorithm"], request.path.split("/")[3:]))
         for item, result in zip(request.items, data.get("batch_results", [data])):
             if result.get("signature"):
                 try:
                     signatures.verify(description, result["signature"], base64.b64decode(item.get("input") or ""), options)
-                    result["verifies"] = True
                 except (InvalidSignature, AssertionError, KeyError, ValueError) as error:
-                    result["verifies"] = repr(error)
+                    self.bad_signatures.append(f"{result['signature']}: {error!r}")
 
     def normalized(self, request, name, value):
         if isinstance(value, dict):

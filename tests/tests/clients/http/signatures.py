@@ -5,7 +5,15 @@ import base64
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, utils
 
-HASHES = {"sha2-224": hashes.SHA224, "sha2-256": hashes.SHA256, "sha2-384": hashes.SHA384, "sha2-512": hashes.SHA512}
+HASHES = {
+    "sha1": hashes.SHA1,
+    "sha2-224": hashes.SHA224,
+    "sha2-256": hashes.SHA256,
+    "sha2-384": hashes.SHA384,
+    "sha2-512": hashes.SHA512,
+    "sha3-256": hashes.SHA3_256,
+    "sha3-512": hashes.SHA3_512,
+}
 
 
 def split(text):
