@@ -169,7 +169,7 @@ groups:
           severity: warning
         annotations:
           summary: "The certificate {{ $labels.name }} ({{ $labels.kind }}) of {{ $labels.job }} has less than 30 days left"
-          description: "'keyraft status' says what helps: 'keyraft client renew', a new kmip_certificate, or 'keyraft kmip-ca create'."
+          description: "'keyraft status' says what helps: 'keyraft client renew', a new kmip_certificate or http_certificate, or 'keyraft kmip-ca create'."
 
       # Only the primary counts, because a member that is cut off misses later backups.
       - alert: KeyraftKeysNotBackedUp

@@ -1,4 +1,4 @@
-//! `kmip-ca`: replaces the CA of the KMIP ports in two steps.
+//! `kmip-ca`: replaces the CA of the KMIP and HTTP ports in two steps.
 
 use super::prelude::*;
 use crate::encoding::to_pem;
@@ -6,14 +6,14 @@ use keyraft_core::domain::Fingerprint;
 use keyraft_engine::transport::pki;
 use keyraft_protocol::{ExpiryKind, KmipAuthorityRequest as Request};
 
-/// Show or replace the CA that KMIP clients trust
+/// Show or replace the CA that KMIP and HTTP clients trust
 #[derive(Debug, Subcommand)]
 pub enum KmipCaCommand {
     /// Show the current CA, and the next one if there is one
     Show,
-    /// Create the next CA, so that clients can get it in advance. The KMIP ports keep using the current CA
+    /// Create the next CA, so that clients can get it in advance. The ports keep using the current CA
     Create,
-    /// Switch all KMIP ports to the next CA. Clients that do not trust that CA can no longer connect
+    /// Switch all KMIP and HTTP ports to the next CA. Clients that do not trust that CA can no longer connect
     Activate,
 }
 
@@ -22,7 +22,8 @@ impl Action for KmipCaCommand {
     const EXAMPLES: &[&str] = &["kmip-ca show", "kmip-ca create", "kmip-ca activate"];
 
     fn question(&self) -> Option<String> {
-        matches!(self, Self::Activate).then(|| "locks out all KMIP clients that lack the new CA".into())
+        matches!(self, Self::Activate)
+            .then(|| "locks out all KMIP and HTTP clients that lack the new CA".into())
     }
 
     async fn run(&self, client: Requests<'_>, _: &Global) -> Result<CommandOutput> {
@@ -51,7 +52,7 @@ impl Action for KmipCaCommand {
                 certificate: to_pem("CERTIFICATE", der),
             });
         }
-        let hand_out = "Give all KMIP clients the output of 'keyraft client authority --kmip'";
+        let hand_out = "Give all KMIP and HTTP clients the output of 'keyraft client authority --kmip'";
         if authorities.len() > 1 {
             lines.push(format!("{hand_out}, then run 'keyraft kmip-ca activate'"));
         } else if matches!(self, Self::Activate) {

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 /// Run a group on this machine, to demonstrate a failover or for your own trials
 #[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("lasting").args(["start", "keep"]))]
 pub struct Demo {
     /// Start a lasting group in this directory instead of the demonstration, and print how to reach it. If the group
     /// exists, start those of its members that are not running
@@ -17,7 +18,7 @@ pub struct Demo {
     pub start: Option<PathBuf>,
     /// Stop the group in this directory. Its keys stay there
     #[arg(long, value_name = "DIR")]
-    #[arg(conflicts_with_all = ["start", "dir", "keep", "members", "token", "label", "pin", "so_pin"])]
+    #[arg(conflicts_with_all = ["start", "dir", "keep", "members", "token", "label", "pin", "so_pin", "http"])]
     pub stop: Option<PathBuf>,
     /// Working directory of the demonstration. It must be empty or not exist
     #[arg(long, value_name = "DIR")]
@@ -50,6 +51,10 @@ pub(super) struct Settings {
     /// Security officer's PIN of the group and of the members' tokens
     #[arg(long, default_value = "5678-demo", value_parser = pin)]
     pub so_pin: String,
+    /// Give the members of a lasting group ports for OpenBao's API, and add the client 'web' for them
+    #[arg(long, requires = "lasting")]
+    #[serde(default)]
+    pub http: bool,
 }
 
 impl Demo {

@@ -12,8 +12,9 @@ use keyraft_core::bounded_read;
 use keyraft_core::clock::Clock;
 use keyraft_core::limits::SYSTEM_FILE_MAX_BYTES;
 use keyraft_core::temporary::TemporaryPath;
+use keyraft_engine::transport::PortKind;
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -29,6 +30,9 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 
 const DOMAIN_SECRET_BYTES: usize = 32;
 
+/// The client of the HTTP ports, and its partition.
+pub const HTTP_CLIENT: &str = "web";
+
 /// The names of the members, and of their directories.
 const NAMES: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
 
@@ -38,13 +42,23 @@ pub struct Member {
     dir: PathBuf,
     child: Option<Child>,
     pub socket: SocketClient,
+    /// Its HTTP port, if it has one.
+    pub http: Option<SocketAddr>,
 }
 
 impl Member {
     fn open(name: &str, dir: PathBuf) -> Result<Self> {
         // Loading the configuration detects invalid values, such as a socket's path that is too long.
         let config = crate::config::Config::load(&dir.join("keyraft.toml"))?;
-        Ok(Self { name: name.into(), socket: SocketClient::new(config.member.socket), dir, child: None })
+        let http =
+            config.member.ports.iter().find(|port| port.kind == PortKind::Http).map(|port| port.listen);
+        Ok(Self {
+            name: name.into(),
+            socket: SocketClient::new(config.member.socket),
+            http,
+            dir,
+            child: None,
+        })
     }
 
     /// Requests to it, each of which is one step.
@@ -132,9 +146,9 @@ impl Group {
         create_file(&group.dir.join("domain-secret"), &random_hex(DOMAIN_SECRET_BYTES)?)?;
         create_file(&group.dir.join("so-pin"), &options.so_pin)?;
         create_file(&group.pin_file(), &options.pin)?;
-        let ports = free_ports(usize::from(options.members))?;
-        for (name, port) in NAMES.into_iter().zip(ports) {
-            let member = prepare_member(&group.dir, name, port, options, kind)?;
+        let ports = free_ports(2 * usize::from(options.members))?;
+        for (name, ports) in NAMES.into_iter().zip(ports.as_chunks::<2>().0) {
+            let member = prepare_member(&group.dir, name, *ports, options, kind)?;
             group.members.push(member);
         }
         let sockets: Vec<PathBuf> = group.members.iter().map(|m| m.socket.path().to_path_buf()).collect();
@@ -171,6 +185,11 @@ impl Group {
 
     pub fn pin_file(&self) -> PathBuf {
         self.dir.join("pin")
+    }
+
+    /// The CA of the HTTP ports.
+    pub fn http_authority(&self) -> PathBuf {
+        self.dir.join("http-ca.pem")
     }
 
     /// The directory with both halves of the recovery key.
@@ -351,7 +370,13 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     ports.map_err(|e| CommandError::io("looking for free ports on 127.0.0.1", &e))
 }
 
-fn prepare_member(dir: &Path, name: &str, port: u16, options: &Settings, kind: &TokenKind) -> Result<Member> {
+fn prepare_member(
+    dir: &Path,
+    name: &str,
+    [port, http]: [u16; 2],
+    options: &Settings,
+    kind: &TokenKind,
+) -> Result<Member> {
     let member_dir = dir.join(name);
     create_dir(&member_dir)?;
     create_file(&member_dir.join("pin"), &options.pin)?;
@@ -365,8 +390,11 @@ fn prepare_member(dir: &Path, name: &str, port: u16, options: &Settings, kind: &
         let conf = softhsm_conf(&member_dir)?.display().to_string();
         token.insert("environment".into(), toml::toml! { SOFTHSM2_CONF = conf }.into());
     }
-    let member =
+    let mut member =
         section(&[("name", name), ("data", "data"), ("listen", listen.as_str()), ("socket", "sock")]);
+    if options.http {
+        member.insert("http".into(), format!("127.0.0.1:{http}").into());
+    }
     let domain = section(&[("name", "demo"), ("secret_file", secret.as_str())]);
     let sections = [("member", member), ("token", token), ("domain", domain)];
     let file: toml::Table = sections.into_iter().map(|(name, keys)| (name.into(), keys.into())).collect();

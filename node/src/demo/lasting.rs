@@ -2,7 +2,7 @@
 //! later command recognizes its directory.
 
 use super::arguments::{Demo, Settings};
-use super::group::{CHECK_INTERVAL, Group, Member, STEP_LIMIT};
+use super::group::{CHECK_INTERVAL, Group, HTTP_CLIENT, Member, STEP_LIMIT};
 use crate::command::prelude::*;
 use crate::files::text_file::{Access, replace_file};
 use crate::process::{children, is_alive};
@@ -14,6 +14,11 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 
 const MODULE: &str = "libkeyraft_pkcs11.so";
+/// curl reads the token from a pipe, because other users can see its arguments.
+const HTTP_REQUEST: &str = r#"
+
+With these variables, this creates a key ring over HTTP:
+  echo "X-Vault-Token: $VAULT_TOKEN" | curl -H @- --cacert "$VAULT_CACERT" -X POST "$VAULT_ADDR/v1/transit/keys/orders""#;
 
 /// Starts the members that are not running, and waits until all are in sync.
 pub(super) async fn resume(group: &mut Group) -> Result<()> {
@@ -76,6 +81,19 @@ pub(super) fn release(group: Group) -> Result<CommandOutput> {
     // These two would take precedence, and send the user's commands to another group.
     let mut lines = vec!["unset KEYRAFT_SOCKET KEYRAFT_OPERATOR".to_string()];
     lines.extend(found.variables.iter().map(|(name, path)| format!("export {name}={}", shell_quote(path))));
+    let http = group.members.iter().find_map(|member| member.http);
+    if let Some(address) = http {
+        lines.extend([
+            "unset BAO_ADDR BAO_CACERT BAO_TOKEN BAO_NAMESPACE VAULT_NAMESPACE".into(),
+            format!("export VAULT_ADDR=https://{address}"),
+            format!("export VAULT_CACERT={}", shell_quote(&group.http_authority())),
+            // No file holds a token, and each shell gets a new one.
+            format!(
+                "export VAULT_TOKEN=\"$({} client token {HTTP_CLIENT})\"",
+                shell_quote(&crate::process::own_path()?)
+            ),
+        ]);
+    }
     replace_file(&found.environment, &(lines.join("\n") + "\n"), Access::PRIVATE)?;
     group.release();
     let program = PathBuf::from(std::env::args_os().next().unwrap_or_else(|| "keyraft".into()));
@@ -86,7 +104,8 @@ pub(super) fn release(group: Group) -> Result<CommandOutput> {
          Set them in your shell:  . {environment}\n\
          The user PIN is in:      {pin}\n\
          The recovery key is in:  {recovery_key}\n\
-         Stop the group:          {program} demo --stop {dir}",
+         Stop the group:          {program} demo --stop {dir}{request}",
+        request = if http.is_some() { HTTP_REQUEST } else { "" },
         names = names.join(", "),
         variables = lines.join("\n  "),
         environment = shell_quote(&found.environment),

@@ -11,14 +11,16 @@ use keyraft_protocol::{CoverageState, GroupStatus, ObjectRow};
 use zeroize::Zeroizing;
 
 use super::arguments::Demo;
-use super::group::{CHECK_INTERVAL, Group, STEP_LIMIT, TokenKind};
+use super::group::{CHECK_INTERVAL, Group, HTTP_CLIENT, STEP_LIMIT, TokenKind};
 use super::lasting::record;
 use super::report::{DemoReport, format_time};
 use super::signature_check;
+use crate::command::client::enrollment::certificates_pem;
 use crate::command::diagnose::coverage::coverage;
 use crate::command::key::lookup::with_label;
 use crate::command::key::operations::{KeyOperation, public_key_object};
 use crate::exit::{CommandError, Exit, Result};
+use crate::files::text_file::create_file;
 use crate::mechanism;
 use crate::member_client::{Requests, delete_all};
 
@@ -155,6 +157,11 @@ pub(super) async fn create_group(
     wait_in_sync(group, 0, count).await?;
     let distinct: BTreeSet<&MemberId> = members.iter().collect();
     report.check(distinct.len() == count, format!("{count} of {count} members are in sync"))?;
+    if options.settings.http {
+        group.run(0, &["client", "add", HTTP_CLIENT, "--http"]).await?;
+        let authorities = group.members[0].requests().kmip_authorities().await?;
+        create_file(&group.http_authority(), &certificates_pem(&authorities))?;
+    }
     if options.is_lasting() {
         record(group, options, true)?;
     }

@@ -84,6 +84,17 @@ fn lasting_group_keeps_its_keys_through_kills_and_stops() {
 }
 
 #[test]
+fn printed_request_works_at_the_http_port() {
+    let trial = Trial::new();
+    trial.refuses("--http", 2, "--start");
+    let printed = trial.run("keyraft demo --start trial --http");
+    let request = printed.lines().find(|line| line.contains("curl")).expect("prints a request");
+    let answer = trial.run(&format!("export no_proxy=127.0.0.1; . trial/env; {request}"));
+    assert!(answer.contains(r#""name":"orders""#), "{answer}");
+    assert_eq!(trial.run(". trial/env; grep -rlF \"$VAULT_TOKEN\" trial || true"), "");
+}
+
+#[test]
 fn stop_ends_only_the_processes_of_the_demo() {
     let trial = Trial::new();
     trial.start("");

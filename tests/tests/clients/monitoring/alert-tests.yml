@@ -535,7 +535,7 @@ tests:
           - exp_labels: { severity: warning, job: keyraft, kind: client, name: db }
             exp_annotations:
               summary: "The certificate db (client) of keyraft has less than 30 days left"
-              description: "'keyraft status' says what helps: 'keyraft client renew', a new kmip_certificate, or 'keyraft kmip-ca create'."
+              description: "'keyraft status' says what helps: 'keyraft client renew', a new kmip_certificate or http_certificate, or 'keyraft kmip-ca create'."
       - { eval_time: 25m, alertname: KeyraftCertificateExpires, exp_alerts: [] }
 
   - name: what needs attention counts as the primary sees it, because a member that is cut off misses its end
