@@ -240,6 +240,8 @@ fn of_slot_request(request: &SlotRequest) -> Coverage {
             | V::List { .. }
             | V::Changes { .. }
             | V::Transact(..)
+            | V::Edit(..)
+            | V::Names { .. }
             | V::Range { .. }
             | V::Versions { .. }
             | V::GrantLease(..)

@@ -218,6 +218,8 @@ operations! {
         2 "undelete-value" [Running, Partition, NAME] |life, s| life.undelete_value(s, s.word(2));
         1 "delete-values" [Running, Partition, OneOf(&["x", "all"])] |life, s| life.delete_values(s, s.word(2));
         1 "copy-values" [Running, Partition, Partition] |life, s| life.copy_values(s, s.word(2));
+        5 "user-edits" [Running, Partition, Pin, Serial, OneOf(&["put", "put", "delete", "undelete", "undelete", "destroy"])]
+            |life, s| life.edit_secret(s, s.number(3), s.word(4));
         2 "user-leases" [Running, Partition, Pin, Serial] |life, s| life.take_lease(s, false);
         2 "user-locks" [Running, Partition, Pin, Serial] |life, s| life.take_lease(s, true);
         4 "use-lease" [Running, NAME, Serial] |life, s| life.use_lease(s.machine(0), s.word(1), s.number(2));

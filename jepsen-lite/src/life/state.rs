@@ -4,7 +4,7 @@ use super::contents::{Content, Lifetime};
 use crate::op::Condition;
 use derive_more::Display;
 use keyraft_core::domain::{ClientRole, PartitionId};
-use keyraft_protocol::lock_of;
+use keyraft_protocol::{ValueEdit, lock_of};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const DEFAULT: &str = PartitionId::DEFAULT_NAME;
@@ -75,6 +75,8 @@ pub struct State {
     /// The deleted keys that are kept, sorted.
     pub deleted: Vec<Key>,
     pub contents: BTreeMap<Place, Content>,
+    /// The secrets whose present version is deleted, with its number, or destroyed.
+    pub hidden: BTreeMap<Place, Option<u32>>,
     /// The deleted values that are kept, sorted.
     pub deleted_contents: Vec<(Place, Content)>,
     /// True until the group has the feature level of transactions and earlier contents.
@@ -133,6 +135,8 @@ pub enum Change {
     /// Erases the earlier contents of a value, and the deleted values with its name.
     PurgeValue(Place),
     UndeleteValue(Place),
+    /// Deletes, undeletes or destroys the present version.
+    EditSecret(Place, ValueEdit),
     /// A listing of the versions of a value that exists.
     ReadHistory(Place),
     ProtectValue(Place, bool),
@@ -184,7 +188,7 @@ pub fn place_of_version(number: u32) -> Place {
 }
 
 /// The position of the only one of these places that equals this one.
-fn position_of<'a>(places: impl Iterator<Item = &'a Place>, place: &Place) -> Option<usize> {
+pub(super) fn position_of<'a>(places: impl Iterator<Item = &'a Place>, place: &Place) -> Option<usize> {
     let mut found = places.enumerate().filter(|(_, own)| *own == place);
     found.next().filter(|_| found.next().is_none()).map(|(at, _)| at)
 }
@@ -194,7 +198,7 @@ fn find(keys: &[Key], place: &Place) -> Option<usize> {
     position_of(keys.iter().map(|key| &key.place), place)
 }
 
-fn require(holds: bool) -> Option<()> {
+pub(super) fn require(holds: bool) -> Option<()> {
     holds.then_some(())
 }
 
@@ -258,7 +262,7 @@ impl State {
         Self { lacks_transactions: false, ..self.without_earlier(|_| true) }
     }
 
-    /// Without what only a later call shows: the PINs, the leases, the earlier contents, and all of a deleted key or value but
+    /// Without what only a later call shows: the PINs, the leases, the earlier and hidden contents, and all of a deleted key or value but
     /// its place.
     pub fn visible(&self) -> Self {
         let mut state = self.clone();
@@ -266,6 +270,7 @@ impl State {
             partition.pin = partition.pin.map(|_| 0);
             partition.leases.clear();
         }
+        state.hidden.clear();
         state.contents.values_mut().for_each(|content| *content = content.visible());
         state.deleted_contents.iter_mut().for_each(|(_, content)| *content = Content::default());
         state
@@ -289,7 +294,8 @@ impl State {
     }
 
     fn objects_in(&self, partition: &str) -> u64 {
-        let places = self.keys.iter().map(|key| &key.place).chain(self.contents.keys());
+        let places =
+            self.keys.iter().map(|key| &key.place).chain(self.contents.keys()).chain(self.hidden.keys());
         places.filter(|place| place.partition == partition).count() as u64
     }
 
@@ -315,94 +321,6 @@ impl State {
 
     fn take_deleted(&mut self, place: &Place) -> Option<Key> {
         Some(self.deleted.remove(find(&self.deleted, place)?))
-    }
-
-    fn delete_value(&mut self, place: &Place) -> Option<()> {
-        let content = self.contents.remove(place).filter(|content| !content.protected)?;
-        let keeps = self.partitions.get(&place.partition)?.keeps_deleted;
-        self.deleted_contents.extend(content.kept().filter(|_| keeps).map(|kept| (place.clone(), kept)));
-        self.deleted_contents.sort();
-        Some(())
-    }
-
-    fn put_value(&mut self, place: &Place, mut new: Content) -> Option<()> {
-        let partition = self.partitions.get(&place.partition)?;
-        if let Some(Lifetime::Lease(number)) = new.lifetime {
-            require(partition.leases.contains(&number))?;
-        }
-        if let Some(old) = self.contents.remove(place) {
-            require(!old.protected)?;
-            new.earlier = old.earlier_after_put(partition.keeps_deleted && !self.lacks_transactions);
-        }
-        self.contents.insert(place.clone(), new);
-        Some(())
-    }
-
-    fn apply_to_values(&mut self, change: &Change) -> Option<()> {
-        match change {
-            Change::WriteValue { place, content, condition } => {
-                self.apply_to_values(&Change::Require(place.clone(), *condition))?;
-                match content {
-                    Some(number) => self.put_value(place, Content::new(*number, None))?,
-                    None => self.delete_value(place)?,
-                }
-            }
-            // Within a cluster epoch, each content has one revision. So a step names the content for the current revision, and
-            // a revision only if that was replaced.
-            Change::Require(place, condition) => {
-                require(self.partitions.contains_key(&place.partition))?;
-                require(condition.holds(self.contents.get(place).map(|it| it.number.into()), None))?;
-            }
-            Change::ProtectValue(place, protected) => {
-                self.contents.get_mut(place).filter(|it| !protected || it.lifetime.is_none())?.protected =
-                    *protected;
-            }
-            Change::MoveValue(from, partition) if from.partition != *partition => {
-                let content = self.contents.remove(from).filter(|content| !content.protected)?;
-                let lifetime = content.lifetime.filter(|it| !matches!(it, Lifetime::Lease(_)));
-                let to = Place { partition: partition.clone(), ..from.clone() };
-                require(self.partitions.contains_key(partition))?;
-                require(self.contents.insert(to, Content::new(content.number, lifetime)).is_none())?;
-            }
-            Change::GetValue(place) | Change::MoveValue(place, _) => {
-                require(self.contents.contains_key(place))?
-            }
-            Change::ReadValues(name) => {
-                require(self.partitions.contains_key(name) && !self.is_guarded(name))?
-            }
-            Change::UndeleteValue(place) => {
-                let at = position_of(self.deleted_contents.iter().map(|(own, _)| own), place)?;
-                let (place, content) = self.deleted_contents.remove(at);
-                require(self.contents.insert(place, content).is_none())?;
-            }
-            _ if self.lacks_transactions => return None,
-            Change::PurgeValue(place) => {
-                let has_deleted = self.deleted_contents.extract_if(.., |(own, _)| own == place).count() > 0;
-                let present = self.contents.get_mut(place);
-                require(present.as_ref().map_or(has_deleted, |content| !content.protected))?;
-                present.into_iter().for_each(|content| content.earlier.clear());
-            }
-            Change::ReadHistory(place) => require(self.contents.contains_key(place))?,
-            Change::PutExpiring(place, number, lifetime) => {
-                self.put_value(place, Content::new(*number, Some(*lifetime)))?;
-            }
-            Change::Transact(changes) => changes.iter().try_for_each(|change| match change {
-                Change::WriteValue { place, content: None, .. } if !self.contents.contains_key(place) => {
-                    Some(())
-                }
-                change => self.apply_to_values(change),
-            })?,
-            Change::GrantLease(name, number) => self.partitions.get_mut(name)?.leases.extend([*number]),
-            Change::RenewLease(name, number) => require(self.partitions.get(name)?.leases.contains(number))?,
-            Change::EndLease(name, number) => {
-                self.partitions.get_mut(name)?.leases.remove(number);
-                let mut leased = self.contents.clone();
-                leased.retain(|_, content| content.lifetime == Some(Lifetime::Lease(*number)));
-                leased.keys().try_for_each(|place| self.delete_value(place))?;
-            }
-            _ => return None,
-        }
-        Some(())
     }
 
     fn apply(&mut self, change: &Change) -> Option<()> {
@@ -567,9 +485,7 @@ impl State {
             | Change::ProtectValue(place, false)
             | Change::PurgeValue(place)
             | Change::MoveValue(place, _) => &place.partition,
-            Change::WriteValue { place, .. } | Change::PutExpiring(place, ..)
-                if self.contents.contains_key(place) =>
-            {
+            Change::WriteValue { place, .. } | Change::PutExpiring(place, ..) if self.has_value(place) => {
                 &place.partition
             }
             Change::DeletePartition(name) | Change::KeepDeleted(name, false) => name,

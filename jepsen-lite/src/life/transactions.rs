@@ -10,11 +10,11 @@ use super::view::UNKNOWN;
 use crate::op::{Call, Condition, Ending, Op};
 use crate::workload::values::send;
 use keyraft_client::objects::LockRequest;
-use keyraft_core::domain::Revision;
+use keyraft_core::domain::{Revision, ValueOutcome};
 use keyraft_core::limits::VALUE_LIFE;
 use keyraft_node::exit::Exit;
 use keyraft_node::member_client::Objects;
-use keyraft_protocol::{ApiError, Consistency, NameRange, SecretBytes};
+use keyraft_protocol::{ApiError, Consistency, NameRange, PRESENT_VERSION, SecretBytes, ValueEdit};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,6 +22,8 @@ use std::time::Duration;
 const SHORT_LIFE: Duration = *VALUE_LIFE.start();
 /// No life lasts as long.
 const LONG_LIFE: Duration = Duration::from_secs(24 * 3600);
+/// The name of the value that is edited as OpenBao's clients do it.
+pub const SECRET: &str = "s";
 /// How often a step looks whether a value has expired.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -151,6 +153,28 @@ impl Life<'_> {
         Ok(())
     }
 
+    /// The user writes the secret, or deletes, undeletes or destroys its present version.
+    pub fn edit_secret(&mut self, step: &Step, number: u32, kind: &str) -> Checked {
+        let (caller, present) = (Caller::of(step, Some(step.number(2))), vec![PRESENT_VERSION]);
+        let edit = match kind {
+            "put" => ValueEdit::Put { data: SecretBytes(number.to_string().into_bytes().into()), cas: None },
+            "delete" => ValueEdit::Delete(present),
+            "undelete" => ValueEdit::Undelete(present),
+            _ => ValueEdit::Destroy(present),
+        };
+        let change = match edit {
+            ValueEdit::Put { .. } => Change::Transact(vec![write(caller.place(SECRET), Some(number))]),
+            _ => Change::EditSecret(caller.place(SECRET), edit.clone()),
+        };
+        self.begin_write();
+        let send = async |objects: Objects<'_>| Ok(objects.edit_value(SECRET, &edit).await?.0);
+        let outcome = self.predicted_call(caller, change, send)?;
+        if kind == "undelete" && matches!(outcome, Some(ValueOutcome::Committed { .. })) {
+            self.count("versions undeleted");
+        }
+        Ok(())
+    }
+
     pub fn purge_value(&mut self, step: &Step, name: &str) -> Checked {
         let (caller, line) =
             (Caller::of(step, None), format!("value purge {name} --partition {}", step.word(1)));
@@ -181,7 +205,10 @@ impl Life<'_> {
         let (option, prefix) = if prefix == "all" { ("--all", "") } else { ("--prefix", prefix) };
         let mut names = state.contents_in(caller.partition);
         names.retain(|name, number| name.starts_with(prefix) && *name != lock_name(*number));
-        let deletes = Vec::from_iter(names.keys().map(|name| write(caller.place(name), None)));
+        let hidden =
+            Some(caller.place(SECRET)).filter(|it| prefix.is_empty() && state.hidden.contains_key(it));
+        let places = names.keys().map(|name| caller.place(name)).chain(hidden);
+        let deletes = Vec::from_iter(places.map(|place| write(place, None)));
         if deletes.is_empty() {
             return Ok(());
         }

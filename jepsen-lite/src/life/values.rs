@@ -371,7 +371,9 @@ impl Life<'_> {
                 Some(content) => watch.contents.insert(name.clone(), *content),
                 None => watch.contents.remove(name),
             };
-            if before == *content || *revision <= watch.revision || !is_ordered {
+            // A watch that is behind skips the put of a version that was deleted since, and still gets that deletion.
+            let may_repeat = content.is_none() && name == super::transactions::SECRET;
+            if before == *content && !may_repeat || *revision <= watch.revision || !is_ordered {
                 return fails("which is repeated or out of order");
             }
             self.count("changes watched");

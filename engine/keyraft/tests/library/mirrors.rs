@@ -48,6 +48,14 @@ async fn mirror_never_shows_a_part_of_a_transaction() {
     let revision = values.delete("c/left").await.expect("deletes").expect("existed");
     assert_eq!(*map.reached(revision).await.expect("fits"), BTreeMap::from([("right".into(), 50)]));
     assert_eq!(Vec::from_iter(first.values()), [&0, &0]);
+
+    // Only a value that expires is the entry of a lock, whatever its name.
+    let field = "leader#lock-0123456789abcdef";
+    let permanent = values.put(&format!("c/{field}"), "7").await.expect("puts");
+    assert_eq!(map.reached(permanent).await.expect("fits").get(field), Some(&7));
+    assert_eq!(values.mirror_map::<u32>("c/").await.expect("lists").borrow().get(field), Some(&7));
+    let entry = values.put_expiring(&format!("c/{field}"), "8", LONG).await.expect("puts");
+    assert_eq!(map.reached(entry).await.expect("fits").get(field), None);
 }
 
 #[tokio::test]

@@ -1,4 +1,5 @@
 mod earlier;
+mod edits;
 mod leases;
 
 use crate::tests::fixtures::{apply, group_of_three, info, object, request_context};

@@ -68,6 +68,7 @@ fn scripts_pass_and_have_every_operation() {
         "values read",
         "values that have expired in time",
         "earlier contents read",
+        "versions undeleted",
         "writes with a lock",
         "locks of an earlier epoch refused",
         "earlier revisions refused",

@@ -24,6 +24,7 @@ pub enum Interface {
     LibraryOfClient,
     Module,
     Kmip,
+    Http,
     Apply,
 }
 
@@ -62,6 +63,8 @@ pub enum Way {
     File(&'static str),
     /// A function of kmip_effects.py.
     Script(&'static str),
+    /// A method, a path and a body.
+    Http(&'static str, &'static str, &'static str),
     Call(fn(&Group, &Target) -> Result<String, Error>),
 }
 
@@ -104,8 +107,10 @@ impl Attempt {
 
 impl fmt::Display for Attempt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let way =
-            if let Way::Command(text) | Way::File(text) | Way::Script(text) = self.way { text } else { "" };
+        let way = match self.way {
+            Way::Command(text) | Way::File(text) | Way::Script(text) | Way::Http(_, text, _) => text,
+            Way::Call(_) => "",
+        };
         write!(
             f,
             "{:?} of a {:?} by {:?} ({}) {way:?}",
@@ -122,8 +127,15 @@ fn attempt(interface: Interface, effect: Effect, kind: Kind, requests: &'static 
 const UNPROTECTED: &[Guard] = &[Guard::Protection];
 
 pub fn attempts() -> Vec<Attempt> {
-    [commands(), calls(Interface::LibraryOfOperator), calls(Interface::LibraryOfClient), scripts(), files()]
-        .concat()
+    [
+        commands(),
+        calls(Interface::LibraryOfOperator),
+        calls(Interface::LibraryOfClient),
+        scripts(),
+        routes(),
+        files(),
+    ]
+    .concat()
 }
 
 fn commands() -> Vec<Attempt> {
@@ -307,6 +319,24 @@ fn scripts() -> Vec<Attempt> {
         kmip(TakeName, Key, "CreateMethod::Batch", "kmip_register").never(),
     ];
     [Key, Value, KmipSecret].into_iter().flat_map(of_every_kind).chain(of_keys).collect()
+}
+
+fn routes() -> Vec<Attempt> {
+    let by = |effect, kind, requests, method, path, body| {
+        attempt(Interface::Http, effect, kind, requests, Way::Http(method, path, body))
+    };
+    let of_data = |kind| {
+        let edit = |effect, method, path, body| by(effect, kind, "ValueCall::Edit", method, path, body);
+        [
+            by(Reveal, kind, "ValueCall::Versions", "GET", "secret/data/NAME", ""),
+            edit(Replace, "POST", "secret/data/NAME", r#"{"data": {"a": "other"}}"#),
+            edit(Destroy, "DELETE", "secret/data/NAME", ""),
+            edit(Destroy, "POST", "secret/delete/NAME", r#"{"versions": [1]}"#),
+            edit(Destroy, "POST", "secret/destroy/NAME", r#"{"versions": [1]}"#),
+            by(Destroy, kind, "ValueCall::Write", "DELETE", "secret/metadata/NAME", ""),
+        ]
+    };
+    [of_data(Value), of_data(KmipSecret).map(Attempt::never)].concat()
 }
 
 fn files() -> Vec<Attempt> {

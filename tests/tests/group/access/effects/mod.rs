@@ -13,7 +13,8 @@ use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Fingerprint}
 use keyraft_protocol::typed;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::commands::run_json;
-use keyraft_tests::group::write_private;
+use keyraft_tests::group::{free_port, write_private};
+use keyraft_tests::http::HttpClient;
 use keyraft_tests::test_application::TestApplication;
 use keyraft_tests::{STEP_LIMIT, keys, locked};
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ struct Setup {
     kmip: KmipGroup,
     /// The module and a KMIP connection of each client.
     programs: BTreeMap<&'static str, TestApplication>,
+    http: BTreeMap<&'static str, HttpClient>,
 }
 
 const SCOPED: &str = "p --role officer --allow key:kek=wrap,unwrap,decrypt --allow key:base=derive \
@@ -45,7 +47,8 @@ const CLIENTS: [(&str, &str); 4] = [
 
 impl Setup {
     async fn new() -> Self {
-        let mut kmip = KmipGroup::prepare(&[Embedded], "");
+        let port = free_port();
+        let mut kmip = KmipGroup::prepare(&[Embedded], &format!("http = '127.0.0.1:{port}'"));
         locked::create_group(&mut kmip.group, 1).await;
         write_private(&kmip.group.path("other-content"), "chosen by one operator");
         write_private(&kmip.group.path("other-key"), &"5a".repeat(32));
@@ -61,13 +64,20 @@ impl Setup {
         ] {
             run_json(&kmip.group, line).await;
         }
-        let mut programs = BTreeMap::new();
+        let (mut programs, mut http, authority) =
+            (BTreeMap::new(), BTreeMap::new(), kmip.group.path("port-ca.pem"));
+        write_private(&authority, &kmip.group.run(0, &["client", "authority", "--kmip"]).await.stdout);
         for (client, grant) in CLIENTS {
             run_json(&kmip.group, &format!("client add {client} --out {client} --partition {grant}")).await;
             run_json(&kmip.group, &format!("client set {client} --login certificate")).await;
             programs.insert(client, TestApplication::start(kmip.command("kmip_effects.py", &[client])));
+            let token = run_json(&kmip.group, &format!("client token {client}")).await;
+            http.insert(
+                client,
+                HttpClient::new(port, authority.clone(), token["token"].as_str().expect("is text")),
+            );
         }
-        Self { kmip, programs }
+        Self { kmip, programs, http }
     }
 
     fn ask(&mut self, client: &str, line: &str) -> String {
@@ -139,6 +149,11 @@ impl Setup {
             Way::Script(function) => {
                 let answer = self.ask(who, &format!("{function} {}", target.name));
                 return if answer.starts_with("ok") { Ok(answer) } else { Err(answer) };
+            }
+            Way::Http(method, path, body) => {
+                let client = self.http.get_mut(who).expect("is a client");
+                let reply = client.send(method, &fill(path), &[("X-Vault-Namespace", "p")], body);
+                return if reply.status < 300 { Ok(reply.text) } else { Err(reply.text) };
             }
             Way::Call(call) => {
                 let folder = self.kmip.group.path(who);

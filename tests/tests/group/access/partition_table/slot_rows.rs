@@ -11,7 +11,7 @@ use keyraft_core::domain::{
 use keyraft_protocol::Persistence::{self, Protected, Replicated, Session};
 use keyraft_protocol::{
     Batch, BatchPart, Condition, Consistency, CreateMethod as C, KeyManagement as K, KeyRef, NameRange, Role,
-    SlotAnswer, SlotRequest as S, Transaction, ValueCall, ValueCondition,
+    SlotAnswer, SlotRequest as S, Transaction, ValueCall, ValueCondition, ValueEdit,
 };
 use keyraft_tests::clients::{PIN, SO_PIN};
 
@@ -211,6 +211,8 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
                 (ValueCall::AwaitLock { name: name(), token: Revision(1), wait_ms: 0 }, uses(Yes)),
                 (ValueCall::Write { change: change(), name: name(), data: Some(secret("secret")), condition }, changes(Yes)),
                 (ValueCall::Transact(change(), delete), changes(Yes)),
+                (ValueCall::Names { prefix: name(), after: None, is_recursive: false, consistency }, uses(Yes)),
+                (ValueCall::Edit(change(), "absent".into(), ValueEdit::Destroy(vec![1])), changes(Yes)),
                 (ValueCall::GrantLease(change(), 1000), changes(Yes)),
                 (ValueCall::RenewLease(lease), changes(Yes)),
                 (ValueCall::EndLease(change(), lease), changes(Yes)),
