@@ -15,6 +15,8 @@ mod ceremony_files; // requests, answers and shares
 mod certificates; // samples of expiries and the KMIP CA
 #[path = "fuzz/disk.rs"]
 mod disk; // data from the disk
+#[path = "fuzz/http.rs"]
+mod http; // requests at the HTTP port
 #[path = "fuzz/joining.rs"]
 mod joining; // admission of new members
 #[path = "fuzz/keys.rs"]

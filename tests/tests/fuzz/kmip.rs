@@ -14,7 +14,7 @@ use keyraft_protocol::{
     SlotReply, SlotRequest, Ticket,
 };
 
-fn answer(request: ClientRequest) -> Answer {
+pub fn answer(request: ClientRequest) -> Answer {
     let ClientRequest::Slot(call) = request else { panic!("KMIP clients are no operators") };
     let pin = PinState { set: true, tries: 0, tries_max: 10 };
     let answer = match call.request {

@@ -1,5 +1,7 @@
 //! The HTTP port. `keyraft_tests::http` has its groups and clients.
 
 mod auth; // logins, and the routes of tokens
-mod kv;
-mod port; // TLS, limits and failover // secret/
+mod kv; // secret/
+mod port; // TLS, limits and failover
+mod transit; // formats, batches and conventions
+mod transit_members; // rotations, grants and outages
