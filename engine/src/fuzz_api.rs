@@ -53,9 +53,8 @@ pub fn direct_list(bytes: &[u8]) -> bool {
     codec::decode::<LocalChangeList>(bytes, limits::DIRECT_LIST_MAX_BYTES).is_ok()
 }
 
-/// A JWT, or the keys of its issuer.
-pub fn jwt(bytes: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(bytes);
-    let is_jwt = jwt::Jwt::parse(&text).is_ok_and(|parsed| parsed.verify(&[]).is_err());
-    is_jwt || jwt::parse_keys(&text).is_ok()
+/// A JWT of the issuer with these keys, or the keys of an issuer.
+pub fn jwt(bytes: &[u8], keys: &str) -> bool {
+    let (text, keys) = (String::from_utf8_lossy(bytes), jwt::parse_keys(keys).unwrap_or_default());
+    jwt::Jwt::parse(&text).is_ok_and(|parsed| parsed.verify(&keys).is_ok()) || jwt::parse_keys(&text).is_ok()
 }

@@ -3,6 +3,8 @@
 //! and use at most [`run::memory_max_bytes`]. The changes are seeded, and $KEYRAFT_FUZZ_SECONDS adds random ones
 //! for that time. Failing data is reduced and printed in hexadecimal.
 
+#[path = "fuzz/access_tokens.rs"]
+mod access_tokens; // JWTs, and samples of access tokens
 #[path = "fuzz/approvals.rs"]
 mod approvals; // samples of approvals
 #[path = "fuzz/audit.rs"]

@@ -182,6 +182,7 @@ impl Life<'_> {
             format!("backup restore @backup-{number} {key} {NEW_TOKEN} --accept-token {name}{unconfirmed}");
         let restored = self.command(machine, &line).or_else(|error| Check::Keys.fails(error))?;
         self.machines[machine].member = restored["member"].as_str().map(Into::into);
+        self.end_tokens(|_| true, true);
         self.is_damaged = false;
         self.begin_epoch(machine, self.restored(machine, backup.versions)).map(|()| true)
     }
@@ -208,6 +209,7 @@ impl Life<'_> {
         // The command has warned that this member cannot use all keys.
         self.machines[machine].may_lack_token |= forced["warnings"].to_string().contains("lacks generation");
         self.is_damaged = self.machines[machine].may_lack_token;
+        self.end_tokens(|_| true, has_lost_token);
         let versions = self.model.possible_at(machine);
         self.begin_epoch(machine, if has_lost_token { self.restored(machine, versions) } else { versions })
             .map(|()| true)

@@ -57,6 +57,8 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
             "key restrict",
         ],
     ),
+    (Drawn, &["client token", "client revoke-token", "client bind-jwt", "client unbind-jwt"]),
+    (READS, &["client tokens", "client jwt-bindings"]),
     (Drawn, &["recovery-key add", "recovery-key replace", "recovery-key remove"]),
     (Drawn, &["check", "member can-stop", "value get", "value put", "value delete", "apply", "export"]),
     (

@@ -69,6 +69,7 @@ impl Life<'_> {
         }
         changes.retain(|change| state.after(change).is_some_and(|next| next != state));
         let kept = self.confirmed.get(&at).filter(|_| self.is_ok).map(|view| view.machine_clients.clone());
+        self.end_tokens(|_| true, false);
         self.apply_file(at, "[partitions.default]", "--prune", &changes)?;
         for name in kept.into_iter().flat_map(BTreeMap::into_keys) {
             if self.command(at, &format!("client show {name}")).is_err_and(|it| it.exit == Exit::NotFound) {

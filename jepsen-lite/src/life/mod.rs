@@ -31,6 +31,7 @@ mod view; // reads the state of one member by using it
 mod checks; // what must hold after every step
 mod revocations; // what was reported as final holds everywhere
 
+mod access_tokens; // access tokens and JWT bindings
 mod approvals; // rules, and commands that wait for them
 mod backups; // backups, restores and new cluster epochs
 mod ceremonies; // locking, ceremonies, and changes of the recovery keys
@@ -53,7 +54,7 @@ mod script; // lives as text (pure)
 pub use operator::{Check, Counts, Progress, Violation};
 pub use run::{Steps, live};
 pub use script::{Script, shrink};
-pub use site::{Action, MACHINES, Site, block_on};
+pub use site::{Action, HttpPort, HttpTask, MACHINES, Site, at_http_port, block_on};
 pub use step::Step;
 
 /// The names of the operations that the simulation executes.

@@ -239,6 +239,12 @@ operations! {
             |life, s| life.change_recovery_keys(s.machine(0), s.word(1), s.number(2));
         2 "machine-client" [Running, Member, Serial]
             |life, s| life.add_machine_client(s.machine(0), s.machine(1), s.number(2));
+        3 "issue-token" [Running, OneOf(&["3", "3600"])] |life, s| life.issue_token(s.machine(0), s.number(1).into());
+        2 "bind-jwt" [Running] |life, s| life.bind_jwt(s.machine(0));
+        1 "unbind-jwt" [Running] |life, s| life.unbind_jwt(s.machine(0));
+        3 "jwt-login" [Running] |life, s| life.log_in_by_jwt(s.machine(0));
+        1 "renew-token" [Running] |life, s| life.renew_token(s.machine(0));
+        2 "revoke-token" [Running, OneOf(&["one", "all", "holder"])] |life, s| life.revoke_token(s.machine(0), s.word(1));
         1 "leave" [Member, Running] |life, s| life.leave(s.machine(0), s.machine(1));
         2 "replace-by-peers" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Disk);
     }

@@ -123,6 +123,8 @@ pub struct Life<'a> {
     pub deleted_keys: Vec<(Place, ObjectId)>,
     /// True from a removal of the application that was reported as final until it may have been added again.
     pub is_application_revoked: bool,
+    /// The last access tokens.
+    pub tokens: Vec<super::access_tokens::Token>,
     pub ring: Ring,
     pub mac: Option<OpenMac>,
     pub approvals: Approvals,
@@ -278,6 +280,7 @@ impl<'a> Life<'a> {
             has_newer_values: None,
             deleted_keys: Vec::new(),
             is_application_revoked: false,
+            tokens: Vec::new(),
             ring: Ring::default(),
             mac: None,
             approvals: Approvals::default(),

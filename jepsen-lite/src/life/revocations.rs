@@ -31,7 +31,7 @@ pub fn undeclared(status: &Value) -> Vec<String> {
 impl Life<'_> {
     /// True if the members that were confirmed before this step record what is final. After a rollback, a disk may have
     /// lost what its member has confirmed.
-    fn promises_finality(&self) -> bool {
+    pub fn promises_finality(&self) -> bool {
         let mut views = self.confirmed.values().peekable();
         !self.model.may_have_forked
             && views.peek().is_some()

@@ -82,6 +82,7 @@ impl Life<'_> {
         victims.into_iter().for_each(|machine| self.act(machine, Action::Kill));
         self.check()?;
         self.check_deleted_keys()?;
+        self.check_tokens()?;
         self.check_removed_application()
     }
 }

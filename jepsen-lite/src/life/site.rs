@@ -1,7 +1,7 @@
 //! Where the members of a life run: in the simulation, or as processes.
 
 use futures::FutureExt;
-use futures::future::LocalBoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use keyraft_core::domain::{ContentKey, FeatureLevel, Name};
 use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::MemberClient;
@@ -73,6 +73,8 @@ pub trait Site {
     fn application_connection(&self, _machine: usize, _name: &Name) -> Option<MemberClient> {
         None
     }
+    /// Starts a task in the process of a machine's member. Only simulated.
+    fn spawn_at_http_port(&self, _machine: usize, _task: HttpTask) {}
     /// The files of all sockets, for the library. The simulation has none.
     fn socket_paths(&self) -> Vec<PathBuf> {
         Vec::new()
@@ -98,4 +100,20 @@ pub fn block_on<T>(site: &mut dyn Site, task: impl Future<Output = T>) -> T {
     let mut output = None;
     site.run(async { output = Some(task.await) }.boxed_local());
     output.expect("a site runs a task to its end")
+}
+
+/// What the HTTP port of a member calls for its logins.
+pub type HttpPort = std::sync::Arc<keyraft_engine::access_tokens::AccessTokens>;
+/// A task that does so.
+pub type HttpTask = Box<dyn FnOnce(HttpPort) -> BoxFuture<'static, ()> + Send>;
+
+/// Makes a call as the HTTP port of a machine's member would. None if the member ends first, or is not simulated.
+pub fn at_http_port<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    site: &mut dyn Site,
+    machine: usize,
+    call: impl FnOnce(HttpPort) -> F + Send + 'static,
+) -> Option<T> {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    site.spawn_at_http_port(machine, Box::new(move |port| call(port).map(|result| drop(sender.send(result))).boxed()));
+    block_on(site, async { tokio::time::timeout(2 * keyraft_core::limits::OVERALL, receiver).await.ok()?.ok() })
 }

@@ -306,6 +306,10 @@ impl Site for SimulatedSite {
         Some(self.connection(machine, Caller::Application(name.clone())))
     }
 
+    fn spawn_at_http_port(&self, machine: usize, task: crate::life::HttpTask) {
+        self.simulation.machines[machine].send_command(MemberCommand::AtHttpPort(task));
+    }
+
     fn run(&mut self, mut task: LocalBoxFuture<'_, ()>) {
         let mut host = Host::default();
         host.start(async {}).expect(RUNTIME);

@@ -40,12 +40,13 @@ const SO_PIN: &str = "so-pin-5678";
 const SECRET: &[u8] = b"a secret of the simulation, long enough";
 
 /// A command for a running member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberCommand {
     /// Take a snapshot, and purge the log.
     Snapshot,
     /// Shut down properly, as after SIGTERM.
     ShutDown,
+    /// Run a task, as the HTTP port would.
+    AtHttpPort(crate::life::HttpTask),
 }
 
 /// The machine of a member.
@@ -499,6 +500,7 @@ async fn run_member(
             Some(command) = commands.recv() => match command {
                 // If Raft has stopped, the member exits by itself.
                 MemberCommand::Snapshot => drop(engine.compact().await),
+                MemberCommand::AtHttpPort(task) => drop(tokio::spawn(task(engine.service().access_tokens().clone()))),
                 MemberCommand::ShutDown => break,
             },
         }

@@ -3,6 +3,7 @@
 
 mod files; // a member's directory and configuration
 pub mod http; // a cheap client of OpenBao's API
+pub mod issuer; // signs JWTs
 mod ports; // ports for servers
 mod process; // a member's commands and its two processes
 

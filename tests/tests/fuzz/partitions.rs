@@ -46,7 +46,7 @@ fn scope() -> Option<GrantScope> {
     GrantScope::parse(&["key:a=sign,verify", "ring:r=encrypt", "values:v/=read"]).expect("is valid")
 }
 
-fn new_client() -> NewClient {
+pub fn new_client() -> NewClient {
     let (role, login, keys) = (ClientRole::Officer, LoginMethod::Certificate, KeyDefaults::Readable);
     NewClient { partition: Some(name()), role, host_config: None, login, keys, scope: None }
 }
@@ -336,6 +336,7 @@ pub fn commands() -> Vec<Command> {
     commands.extend(crate::ceremonies::commands());
     commands.extend(crate::standing::commands());
     commands.extend(crate::values::commands());
+    commands.extend(crate::access_tokens::commands());
     commands.extend(crate::approvals::commands());
     commands.extend(of_objects.map(|change| Command::of_objects(request, author(), change)));
     commands.extend(of_values.into_iter().map(|change| Command::of_objects(request, author(), change)));

@@ -378,6 +378,7 @@ pub fn requests() -> Vec<Request> {
     requests.extend(crate::standing::requests());
     requests.extend(crate::joining::requests());
     requests.extend(crate::partitions::requests().into_iter().map(Request::Client));
+    requests.extend(crate::access_tokens::requests().map(Request::Client));
     requests.extend(crate::audit::requests().map(Request::Client));
     requests.extend(crate::certificates::requests().map(Request::Client));
     requests.extend(crate::ceremonies::requests(info()));
@@ -485,6 +486,7 @@ pub fn responses() -> Vec<Response> {
     answers.push(Answer::Operator { by: MEMBER, reply: Box::new(reply) });
     answers.extend(management_answers());
     answers.extend(crate::partitions::answers());
+    answers.extend(crate::access_tokens::answers());
     answers.extend(crate::audit::answers());
     answers.extend(crate::certificates::answers());
     answers.extend(slot_replies().into_iter().map(|reply| Answer::Slot(Box::new(reply))));
