@@ -39,9 +39,16 @@ impl Life<'_> {
         self.is_calm(at) && self.command(at, "client add api --http --partition default").is_ok()
     }
 
-    fn note_token(&mut self, (text, accessor): (String, String), begun: Duration, seconds: u64, is_from_jwt: bool) {
+    fn note_token(
+        &mut self,
+        (text, accessor): (String, String),
+        begun: Duration,
+        seconds: u64,
+        is_from_jwt: bool,
+    ) {
         let life = Duration::from_secs(seconds);
-        let (expiry, is_certain) = ((begun + life, self.site.now() + life), self.is_ok && !self.is_interrupted);
+        let (expiry, is_certain) =
+            ((begun + life, self.site.now() + life), self.is_ok && !self.is_interrupted);
         self.tokens.push(Token { text, accessor, is_from_jwt, expiry, is_certain, has_ended: false });
         self.tokens.drain(..self.tokens.len().saturating_sub(TRIED_TOKENS));
     }
@@ -78,7 +85,11 @@ impl Life<'_> {
         let begun = self.site.now();
         let log_in = |port: HttpPort| async move { port.log_in_by_jwt("api", &ISSUER.jwt("job")).await };
         if let Some(Ok((text, valid))) = at_http_port(self.site, at, log_in) {
-            self.count(if self.confirmed.contains_key(&at) { "logins by JWT" } else { "logins by JWT without a quorum" });
+            self.count(if self.confirmed.contains_key(&at) {
+                "logins by JWT"
+            } else {
+                "logins by JWT without a quorum"
+            });
             let names = (text.expose().to_string(), valid.token.accessor.to_string());
             self.note_token(names, begun, valid.seconds_left(), true);
         }
@@ -134,18 +145,26 @@ impl Life<'_> {
         if self.model.may_have_forked {
             self.tokens.iter_mut().for_each(|token| (token.is_certain, token.has_ended) = (false, false));
         }
-        for (at, token) in self.running().into_iter().flat_map(|at| self.tokens.iter().map(move |it| (at, it.clone()))).collect::<Vec<_>>() {
+        for (at, token) in self
+            .running()
+            .into_iter()
+            .flat_map(|at| self.tokens.iter().map(move |it| (at, it.clone())))
+            .collect::<Vec<_>>()
+        {
             let (Token { text, accessor, expiry, is_certain, has_ended, .. }, now) = (token, self.site.now());
-            let is_due = is_certain && now + MARGIN < expiry.0 && self.is_ok && self.confirmed.contains_key(&at);
+            let is_due =
+                is_certain && now + MARGIN < expiry.0 && self.is_ok && self.confirmed.contains_key(&at);
             let accepts = move |port: HttpPort| async move {
                 port.known(&text).is_some() || is_due && port.authenticate(&text).await.is_ok()
             };
             match at_http_port(self.site, at, accepts) {
                 Some(true) if has_ended => {
-                    return Check::Finality.fails(format!("m{at} accepts the access token {accessor}, which has ended"));
+                    return Check::Finality
+                        .fails(format!("m{at} accepts the access token {accessor}, which has ended"));
                 }
                 Some(true) if now > expiry.1 + MARGIN => {
-                    return Check::Effects.fails(format!("m{at} accepts the expired access token {accessor}"));
+                    return Check::Effects
+                        .fails(format!("m{at} accepts the expired access token {accessor}"));
                 }
                 Some(false) if is_due => {
                     return Check::Effects.fails(format!("m{at} refuses the valid access token {accessor}"));

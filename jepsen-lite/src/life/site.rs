@@ -114,6 +114,11 @@ pub fn at_http_port<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     call: impl FnOnce(HttpPort) -> F + Send + 'static,
 ) -> Option<T> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    site.spawn_at_http_port(machine, Box::new(move |port| call(port).map(|result| drop(sender.send(result))).boxed()));
-    block_on(site, async { tokio::time::timeout(2 * keyraft_core::limits::OVERALL, receiver).await.ok()?.ok() })
+    site.spawn_at_http_port(
+        machine,
+        Box::new(move |port| call(port).map(|result| drop(sender.send(result))).boxed()),
+    );
+    block_on(site, async {
+        tokio::time::timeout(2 * keyraft_core::limits::OVERALL, receiver).await.ok()?.ok()
+    })
 }

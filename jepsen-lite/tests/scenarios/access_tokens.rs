@@ -30,7 +30,11 @@ fn bind(group: &mut Group, options: &str) {
     let keys = group.dir().join("keys");
     std::fs::write(&keys, ISSUER.jwks()).expect("is written");
     command(group, 0, "client add api --http");
-    command(group, 0, &format!("client bind-jwt api {BINDING} {}", options.replace("FILE", &keys.to_string_lossy())));
+    command(
+        group,
+        0,
+        &format!("client bind-jwt api {BINDING} {}", options.replace("FILE", &keys.to_string_lossy())),
+    );
 }
 
 fn call<T: Send + 'static, F: Future<Output = Result<T, ApiError>> + Send + 'static>(
@@ -42,7 +46,8 @@ fn call<T: Send + 'static, F: Future<Output = Result<T, ApiError>> + Send + 'sta
 }
 
 fn log_in(group: &mut Group, at: usize, issuer: Issuer) -> Result<String, FailureKind> {
-    let login = call(group, at, move |port| async move { port.log_in_by_jwt("api", &issuer.jwt("job")).await });
+    let login =
+        call(group, at, move |port| async move { port.log_in_by_jwt("api", &issuer.jwt("job")).await });
     login.map(|(text, _)| text.expose().into())
 }
 
@@ -54,7 +59,9 @@ fn left(group: &mut Group, at: usize, token: &str) -> Result<u64, FailureKind> {
 
 fn renew(group: &mut Group, at: usize, token: &str, increment: u64) -> Result<u64, FailureKind> {
     let token = token.to_string();
-    call(group, at, move |port| async move { port.renew(&token, Some(increment), None).await.map(|it| it.seconds_left()) })
+    call(group, at, move |port| async move {
+        port.renew(&token, Some(increment), None).await.map(|it| it.seconds_left())
+    })
 }
 
 fn revoke(group: &mut Group, at: usize, token: &str) -> Result<(), FailureKind> {
@@ -83,7 +90,10 @@ fn last_member_logs_in_and_renews_and_the_group_learns_of_it() {
         group.wait_in_sync();
         group.advance(SETTLED);
         for member in 0..3 {
-            assert_eq!([&before, &first, &second].map(|it| left(group, member, it).is_ok()), [true, true, false]);
+            assert_eq!(
+                [&before, &first, &second].map(|it| left(group, member, it).is_ok()),
+                [true, true, false]
+            );
         }
         assert!(renew(group, 1, &first, 86_400).is_ok_and(|left| (500..600).contains(&left)));
         assert_eq!(revoke(group, 1, &first), Ok(()));
@@ -126,16 +136,26 @@ fn wrong_clock_of_the_primary_neither_erases_nor_extends_a_token() {
             let short = log_in(group, 0, ISSUER).expect("logs in");
             let issued = command(group, 0, "client token api");
             let long = issued["token"].as_str().expect("is printed");
-            assert_eq!([0, 1].map(|member| left(group, member, &short).is_ok_and(|left| left <= 10)), [true; 2]);
+            assert_eq!(
+                [0, 1].map(|member| left(group, member, &short).is_ok_and(|left| left <= 10)),
+                [true; 2]
+            );
             group.advance(seconds(11));
             assert_eq!([0, 1].map(|member| left(group, member, &short).is_ok()), [false; 2]);
 
             // Only a token that was not dropped can be revoked.
-            let accessor = keyraft_core::domain::Accessor::of(keyraft_core::domain::Fingerprint::of(short.as_bytes()));
+            let accessor =
+                keyraft_core::domain::Accessor::of(keyraft_core::domain::Fingerprint::of(short.as_bytes()));
             group.advance(seconds(55));
             let revoke = ["client", "revoke-token", "api", &accessor.to_string()].map(String::from);
-            assert_eq!(group.command(0, &revoke).map_err(|error| error.exit), Err(keyraft_node::exit::Exit::NotFound));
-            assert_eq!([0, 1].map(|member| left(group, member, long).is_ok_and(|left| left < 3600)), [true; 2]);
+            assert_eq!(
+                group.command(0, &revoke).map_err(|error| error.exit),
+                Err(keyraft_node::exit::Exit::NotFound)
+            );
+            assert_eq!(
+                [0, 1].map(|member| left(group, member, long).is_ok_and(|left| left < 3600)),
+                [true; 2]
+            );
         });
     }
 }
@@ -145,7 +165,12 @@ fn wrong_clock_of_the_primary_neither_erases_nor_extends_a_token() {
 struct Served(Mutex<(Option<Issuer>, usize)>);
 
 impl KeyFetcher for Served {
-    fn get<'a>(&'a self, url: &'a str, _: Option<&'a str>, _: usize) -> BoxFuture<'a, Result<Vec<u8>, String>> {
+    fn get<'a>(
+        &'a self,
+        url: &'a str,
+        _: Option<&'a str>,
+        _: usize,
+    ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
         assert_eq!(url, "https://ci.test/keys");
         let mut served = self.0.lock().expect("is not poisoned");
         served.1 += 1;
@@ -157,7 +182,8 @@ impl KeyFetcher for Served {
 fn fetched_keys_follow_the_issuer_at_a_bounded_rate_and_bridge_its_outage() {
     scenario(1, |group| {
         let fetcher = Arc::new(Served::default());
-        let serve = |issuer| std::mem::replace(&mut *fetcher.0.lock().expect("is not poisoned"), (issuer, 0)).1;
+        let serve =
+            |issuer| std::mem::replace(&mut *fetcher.0.lock().expect("is not poisoned"), (issuer, 0)).1;
         serve(Some(Issuer(1)));
         group.kill(0);
         group.machine(0).config.key_fetcher = Some(fetcher.clone());

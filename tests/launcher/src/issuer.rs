@@ -24,7 +24,8 @@ impl Issuer {
     /// A JWT that expires in the year 2096.
     pub fn jwt(self, subject: &str) -> String {
         let header = format!(r#"{{"alg":"EdDSA","kid":"{}"}}"#, self.0);
-        let claims = format!(r#"{{"iss":"https://ci.test","aud":"keyraft","sub":"{subject}","exp":4000000000}}"#);
+        let claims =
+            format!(r#"{{"iss":"https://ci.test","aud":"keyraft","sub":"{subject}","exp":4000000000}}"#);
         let signed = [header, claims].map(|part| BASE64URL_NOPAD.encode(part.as_bytes())).join(".");
         format!("{signed}.{}", BASE64URL_NOPAD.encode(self.key().sign(signed.as_bytes()).as_ref()))
     }

@@ -4,8 +4,8 @@ use crate::run::fuzz;
 use crate::samples::request;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    AccessToken, Accessor, BoundRole, Fingerprint, HttpLoginChange, IssuerKeys, JwtBinding, LogIndex, ManagementChange,
-    Name, TokenChange, TokenLife, TokenOrigin,
+    AccessToken, Accessor, BoundRole, Fingerprint, HttpLoginChange, IssuerKeys, JwtBinding, LogIndex,
+    ManagementChange, Name, TokenChange, TokenLife, TokenOrigin,
 };
 use keyraft_launcher::issuer::Issuer;
 use keyraft_protocol::{Answer, ClientRequest, TokenRequest};
@@ -24,7 +24,8 @@ fn tokens() -> [AccessToken; 3] {
 }
 
 fn bindings() -> [JwtBinding; 2] {
-    let fetched = IssuerKeys::of(None, None, Some("https://ci".into()), Some("CA".into())).expect("is one source");
+    let fetched =
+        IssuerKeys::of(None, None, Some("https://ci".into()), Some("CA".into())).expect("is one source");
     [IssuerKeys::Given("{}".into()), fetched].map(|keys| JwtBinding {
         issuer: "https://ci".into(),
         audience: "keyraft".into(),
@@ -37,7 +38,8 @@ fn bindings() -> [JwtBinding; 2] {
 
 fn token_changes() -> impl Iterator<Item = TokenChange> {
     let (accessor, time) = (Accessor::of(HASH), UnixMillis(9));
-    let additions = tokens().map(|it| TokenChange::Add { hash: HASH, token: it.into(), generation: LogIndex(3) });
+    let additions =
+        tokens().map(|it| TokenChange::Add { hash: HASH, token: it.into(), generation: LogIndex(3) });
     additions.into_iter().chain([
         TokenChange::Renew(name(), accessor, time),
         TokenChange::Revoke(name(), accessor),
@@ -52,12 +54,18 @@ pub fn commands() -> impl Iterator<Item = Command> {
         HttpLoginChange::Unbind(name()),
     ];
     let changes = bindings().map(|it| HttpLoginChange::Bind(name(), it.into())).into_iter().chain(others);
-    let manage = |it| Command::Manage { request: context(), change: ManagementChange::HttpLogin(name(), it).into() };
+    let manage =
+        |it| Command::Manage { request: context(), change: ManagementChange::HttpLogin(name(), it).into() };
     changes.map(manage).chain(token_changes().map(Command::Tokens))
 }
 
 fn context() -> keyraft_state::RequestContext {
-    keyraft_state::RequestContext { id: request(), watermark: 1, parameters: [9; 16], generation: crate::samples::GENERATION }
+    keyraft_state::RequestContext {
+        id: request(),
+        watermark: 1,
+        parameters: [9; 16],
+        generation: crate::samples::GENERATION,
+    }
 }
 
 pub fn requests() -> impl Iterator<Item = ClientRequest> {

@@ -37,7 +37,9 @@ async fn start_issuer(http: &HttpGroup) -> String {
             let lines = BufReader::new(&mut tls).lines().map_while(Result::ok);
             let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
             let (status, body) = match head.first().and_then(|line| line.split(' ').nth(1)) {
-                Some("/.well-known/openid-configuration") => ("200 OK", json!({"jwks_uri": keys}).to_string()),
+                Some("/.well-known/openid-configuration") => {
+                    ("200 OK", json!({"jwks_uri": keys}).to_string())
+                }
                 Some("/keys") => ("200 OK", ISSUER.jwks()),
                 Some("/large") => ("200 OK", " ".repeat(256 * 1024) + &ISSUER.jwks()),
                 _ => ("302 Found\r\nLocation: /keys", String::new()),
@@ -68,7 +70,8 @@ async fn workloads_log_in_and_no_secret_is_kept() {
     for (role, source) in &sources {
         run_json(&http, &format!("client bind-jwt api --role {role} {BINDING} {source}")).await;
     }
-    let log_in = |role: &str, jwt: &str| http.client(1, "").post("auth/jwt/login", json!({"role": role, "jwt": jwt}));
+    let log_in =
+        |role: &str, jwt: &str| http.client(1, "").post("auth/jwt/login", json!({"role": role, "jwt": jwt}));
     let (jwt, other) = (ISSUER.jwt("job"), ISSUER.jwt("other-job"));
     let mut tokens = Vec::from(["api", "direct"].map(|role| token_of(log_in(role, &jwt))));
     assert_eq!(http.client(0, &tokens[0]).get("auth/token/lookup-self").data()["meta"]["client"], "api");
@@ -77,7 +80,8 @@ async fn workloads_log_in_and_no_secret_is_kept() {
         let log = http.members[1].log();
         assert!(log.lines().any(|line| line.contains("KR1403") && line.contains(reason)), "{role}: {log}");
     }
-    let refusals = [("api", &other), ("api", &Issuer(2).jwt("job")), ("none", &jwt)].map(|(role, jwt)| log_in(role, jwt));
+    let refusals = [("api", &other), ("api", &Issuer(2).jwt("job")), ("none", &jwt)]
+        .map(|(role, jwt)| log_in(role, jwt));
     assert!(refusals.iter().all(|it| it.status == 400 && it.text == refusals[0].text), "{refusals:?}");
     assert!(http.members[1].log().contains(r#"the claim sub is "other-job", and has to be "job""#));
 
@@ -94,8 +98,11 @@ async fn workloads_log_in_and_no_secret_is_kept() {
     assert_eq!(Vec::from_iter(statuses), [200, 403, 403, 200]);
 
     let audit = run(&http, 1, "audit export", Exit::Done).await;
-    for parts in [["client:api", r#""subject":"job""#], [r#""outcome":"refused""#, r#""subject":"other-job""#]] {
-        let has_all = |line: &str| parts.iter().chain(&[r#""issuer":"https://ci.test""#]).all(|it| line.contains(it));
+    for parts in
+        [["client:api", r#""subject":"job""#], [r#""outcome":"refused""#, r#""subject":"other-job""#]]
+    {
+        let has_all =
+            |line: &str| parts.iter().chain(&[r#""issuer":"https://ci.test""#]).all(|it| line.contains(it));
         assert!(audit.lines().any(has_all), "{parts:?}: {audit}");
     }
     let signatures = [&jwt, &other].map(|jwt| jwt.rsplit('.').next().expect("has parts"));
