@@ -80,6 +80,7 @@ impl ValidToken {
 /// Checks, issues, renews and revokes access tokens. A refusal of the caller is [`FailureKind::Forbidden`].
 #[derive(derive_new::new)]
 #[new(visibility = "pub(crate)")]
+#[allow(clippy::too_many_arguments, reason = "one for each feature that it uses")]
 pub struct AccessTokens {
     cx: Arc<Context>,
     quorum: Arc<Quorum>,

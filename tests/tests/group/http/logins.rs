@@ -109,3 +109,30 @@ async fn workloads_log_in_and_no_secret_is_kept() {
     let secrets = Vec::from_iter(tokens.iter().map(String::as_str).chain(signatures)).join(" -e ");
     shell(&http, &format!("if grep -r -D skip -l -F -e {secrets} .; then exit 1; fi")).await;
 }
+
+#[tokio::test]
+async fn library_issues_tokens_and_binds_jwts() -> Result<(), keyraft::Error> {
+    use keyraft::{ClientRole, ConnectOptions, IssuerKeys, JwtBinding};
+
+    let http = HttpGroup::form(&[Embedded]).await;
+    run_json(&http, "operator add root --out root").await;
+    let group = keyraft::Group::connect_with(ConnectOptions::new().operator(http.path("root"))?).await?;
+    let (admin, hour) = (group.admin(), std::time::Duration::from_secs(3600));
+    let status = |token: &str| http.client(0, token).get("auth/token/lookup-self").status;
+    admin.add_http_client("api", "default", ClientRole::User).await?;
+    let issued = admin.issue_token("api", hour, hour).await?;
+    assert_eq!(admin.tokens("api").await?, std::slice::from_ref(&issued.info));
+    assert!(!format!("{issued:?}").contains(issued.secret()));
+
+    let binding = JwtBinding::new("https://ci.test", "keyraft", "job", IssuerKeys::Given(ISSUER.jwks()));
+    admin.bind_jwt("api", "ci", binding.clone()).await?;
+    assert_eq!(admin.jwt_bindings().await?[0].binding, binding);
+    let login = http.client(0, "").post("auth/jwt/login", json!({"role": "ci", "jwt": ISSUER.jwt("job")}));
+    let tokens = [issued.secret(), &token_of(login)];
+    assert_eq!(tokens.map(status), [200, 200]);
+    admin.revoke_token("api", &issued.info.accessor).await?;
+    assert_eq!(tokens.map(status), [403, 200]);
+    admin.unbind_jwt("api", "ci").await?;
+    assert_eq!(tokens.map(status), [403, 403]);
+    Ok(())
+}
