@@ -112,6 +112,7 @@
 //! # Ok(()) });
 //! ```
 //!
+//! A ring of key pairs [signs](KeyRing::sign) instead, and has a [JWKS](KeyRing::jwks). [`KeyRingChange`] sets a schedule.
 //! Read [`KeyRing`] before you retire a version. For the formats of other systems, a single key has
 //! [`Key::encrypt_with`], [`Key::wrap_key`], [`Key::derive_key`] and, for ML-KEM, [`Key::encapsulate`].
 //!
