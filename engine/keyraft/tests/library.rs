@@ -42,6 +42,8 @@ mod recovery_key;
 mod released_callers;
 #[path = "library/restores.rs"]
 mod restores;
+#[path = "library/ring_kinds.rs"]
+mod ring_kinds;
 #[path = "library/signatures.rs"]
 mod signatures;
 #[path = "library/simultaneous_calls.rs"]

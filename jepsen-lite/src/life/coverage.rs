@@ -84,9 +84,11 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (READS, &["value list", "value watch"]),
     (USES, &["key sign", "key verify", "key encrypt", "key decrypt", "key encapsulate", "key decapsulate"]),
     (USES, &["key csr", "kms-plugin"]),
-    (READS, &["key-ring show", "recovery-key list"]),
+    (READS, &["key-ring show", "key-ring list", "key-ring jwks", "recovery-key list"]),
+    (USES, &["key-ring encrypt", "key-ring decrypt", "key-ring rewrap", "key-ring sign", "key-ring verify"]),
+    (Missing("it deletes several keys one by one, as 'key-ring retire' does with one"), &["key-ring delete"]),
     (NO_GROUP, &["copy-module"]),
-    (DrawnIfReal, &["key-ring create", "key-ring retire", "key-ring rotate", "value lock"]),
+    (DrawnIfReal, &["key-ring create", "key-ring retire", "key-ring rotate", "key-ring set", "value lock"]),
     (ROUTES, &["member standby", "member activate", "member readmit", "member forget"]),
     (
         ROUTES,

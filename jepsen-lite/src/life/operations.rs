@@ -259,7 +259,7 @@ operations! {
     }
     Real {
         2 "leave-and-return" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Membership);
-        25 "ring" [Running, OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "use"]), Serial]
+        25 "ring" [Running, OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "limit", "use"]), Serial]
             |life, s| life.ring_step(s.machine(0), s.word(1), s.number(2));
         4 "run-locked" [Running, Partition, Serial] |life, s| life.run_locked(s, s.number(2));
         20 "mac" [Running, Key] |life, s| life.next_mac(s.machine(0), &s.place(1));

@@ -215,6 +215,8 @@ pub struct Ring {
     pub handle: Option<KeyRing>,
     /// Each with the value of its key, and its plaintext.
     pub ciphertexts: Vec<(Vec<u8>, u32, [u8; 4])>,
+    /// True once a minimum was raised and not certainly lowered again.
+    pub may_have_minimum: bool,
 }
 
 pub struct OpenMac {

@@ -6,6 +6,7 @@ use super::state::{
 };
 use keyraft::blocking::{Group, KeyRing};
 use keyraft::{Error, KeySpec, KeyVersion};
+use keyraft_core::domain::Feature;
 use keyraft_node::exit::{CommandError, Exit};
 use std::path::PathBuf;
 
@@ -73,10 +74,37 @@ impl Life<'_> {
                 )?;
             }
             ("restore", _) => self.restore_version(at)?,
+            ("limit", &[_, .., newest]) => self.raise_and_lower_minimum(at, &sockets, newest)?,
             _ => {}
         }
         self.check()?;
         self.certain_keys(at).map_or(Ok(()), |keys| self.use_ring(&sockets, &keys, serial))
+    }
+
+    /// Meanwhile no earlier version decrypts, not even for a handle that knows nothing of the minimum.
+    fn raise_and_lower_minimum(&mut self, at: usize, sockets: &[PathBuf], minimum: u32) -> Checked {
+        let has_rules = self.confirmed.get(&at).is_none_or(|view| view.state.is_guarded(DEFAULT));
+        let has_settings =
+            self.latest_status(at).is_some_and(|status| status.supports(Feature::RingSettings));
+        if !self.is_ok || has_rules || !has_settings {
+            return Ok(());
+        }
+        let set = |number: u32| format!("key-ring set {NAME} --min-decryption-version {number}");
+        let is_raised = self.command(at, &set(minimum)).is_ok();
+        for (ciphertext, ..) in self.ring.ciphertexts.clone() {
+            let is_below =
+                is_raised && KeyVersion::of(&ciphertext).is_ok_and(|version| version.number() < minimum);
+            match self.ring.open(sockets).and_then(|ring| ring.decrypt(&ciphertext, ASSOCIATED_DATA)) {
+                Ok(_) if is_below => {
+                    return Check::Effects.fails(format!("a version below the minimum {minimum} decrypts"));
+                }
+                Err(Error::Refused(_)) if is_below => self.count("ciphertexts below the minimum"),
+                _ => {}
+            }
+        }
+        let is_lowered = self.command(at, &set(1)).is_ok();
+        self.ring.may_have_minimum |= !(is_raised && is_lowered);
+        Ok(())
     }
 
     /// Restores a retired version that is kept.
@@ -121,6 +149,7 @@ impl Life<'_> {
                 (Ok(data), true) if data == plaintext => self.count("ciphertexts decrypted"),
                 (Err(Error::NotFound(_)), false) => self.count("ciphertexts without their version"),
                 (Err(Error::Unavailable(_) | Error::Undecided(_)), _) => {}
+                (Err(Error::Refused(_)), _) if self.ring.may_have_minimum => {}
                 (result, exists) => {
                     let key = format!(
                         "the {} version with value {value}",

@@ -17,7 +17,7 @@ mod login; // PINs and tickets
 mod members; // joins and removals
 mod regressions; // defects that were found once
 mod rollback; // a majority that comes back from snapshots
-mod rotation; // the rotation of the SMK
+mod rotation; // the rotation of the SMK and of key rings
 mod scripts; // commands with their recorded output
 mod scrub; // the scrub in the background
 mod service_modes; // active-passive and distributed

@@ -176,3 +176,67 @@ fn generation_rotates_when_session_keys_have_used_up_its_envelope_key() {
         }
     });
 }
+
+#[test]
+fn key_ring_rotates_once_for_each_period_whatever_the_clocks_say() {
+    use keyraft_client::objects::rings::{Ring, RingSettings, RingSpec};
+    const DAY_MS: i64 = 86_400_000;
+    /// More than the time between two looks at the schedules.
+    const CHECKED: Duration = Duration::from_secs(12);
+    scenario(3, |group| {
+        let ring = || Ring::new("tokens".parse().expect("is a name"));
+        let settings =
+            RingSettings { rotation_seconds: 86_400, has_hmac_keys: true, ..RingSettings::default() };
+        let spec = RingSpec { settings, ..RingSpec::new(keyraft_core::domain::KeyAlgorithm::Ed25519) };
+        let objects = group.socket(0).objects().protecting(true);
+        group.run(async move { ring().create(&objects, &spec).await }).expect("is created");
+        let versions_after = |group: &mut Group, days: [i64; 3]| {
+            (0..3).for_each(|member| group.machine(member).skew.set_wall(days[member] * DAY_MS));
+            group.advance(CHECKED);
+            let objects = group.socket(0).objects();
+            group.run(async move { ring().describe(&objects).await }).expect("exists")
+        };
+        assert_eq!(versions_after(group, [0; 3]).versions.len(), 1);
+
+        // One rotation makes up for a long outage, and the next primary knows of it, also after a restart.
+        assert_eq!(versions_after(group, [10; 3]).versions.len(), 2);
+        restart_all(group);
+        group.make_primary(1);
+        assert_eq!(versions_after(group, [10; 3]).versions.len(), 2);
+
+        // A clock that is far ahead causes one rotation. The date of that version lies in the future for the next primary.
+        assert_eq!(versions_after(group, [10, 400, 10]).versions.len(), 3);
+        assert_eq!(versions_after(group, [10, 800, 10]).versions.len(), 3);
+        group.make_primary(2);
+        let listing = versions_after(group, [10, 800, 10]);
+        assert_eq!((listing.versions.len(), listing.settings), (3, settings));
+
+        let objects = group.socket(0).objects();
+        let protected = group.run(async move { objects.protected().await }).expect("lists");
+        let parts = listing
+            .versions
+            .iter()
+            .flat_map(|version| [Some(version.key.object), version.public, version.hmac]);
+        assert_eq!(Vec::from_iter(parts.flatten()), protected);
+    });
+}
+
+#[test]
+fn key_ring_that_cannot_rotate_by_its_schedule_is_reported() {
+    use keyraft_client::objects::rings::{Ring, RingSettings, RingSpec};
+    scenario(1, |group| {
+        let settings = RingSettings { rotation_seconds: 3600, ..RingSettings::default() };
+        let spec =
+            RingSpec { settings, ..RingSpec::new(keyraft_core::domain::KeyAlgorithm::Aes { bits: 256 }) };
+        let (ring, objects) = (Ring::new("orders".parse().expect("is a name")), group.socket(0).objects());
+        let newest = group.run(async move {
+            ring.create(&objects, &spec).await.expect("is created");
+            ring.rotate(&objects, None).await.expect("rotates");
+            ring.describe(&objects).await.expect("exists").newest().expect("exists").key.object
+        });
+        group.delete(0, newest);
+        group.machine(0).skew.set_wall(7_200_000);
+        group.advance(Duration::from_secs(40));
+        assert_eq!(group.logged("its newest version was deleted"), 1);
+    });
+}

@@ -262,3 +262,41 @@ fn decrypted_session_objects() {
 fn ciphertexts_of_key_rings() {
     fuzz(vec![[&b"KRC\x01"[..], &[7; 48]].concat()], |bytes| keyraft::KeyVersion::of(bytes).is_ok());
 }
+
+#[test]
+fn texts_and_settings_of_key_rings() {
+    use keyraft_client::objects::rings::Versioned;
+    use keyraft_core::domain::{RingChange, RingRecord, RingSettings, RingVersion};
+    fuzz(vec![b"vault:v12:AQIDBA==".to_vec()], |text| {
+        let Ok(parsed) = Versioned::parse(text) else { return false };
+        assert_eq!(Versioned::parse(parsed.to_string().as_bytes()), Ok(parsed));
+        true
+    });
+    fuzz(vec![b"key-ring/r/v3-5f0c9a1e7b2d4c68/hmac".to_vec()], |label| {
+        let names = [(A::LABEL, V::Bytes(label.into())), (A::ID, V::Bytes(b"key-ring/r".into()))];
+        RingVersion::named_by(&names.into()).is_some()
+    });
+
+    // These bytes are stored with keys, and sent between releases.
+    let settings = RingSettings {
+        rotation_seconds: 3600,
+        min_decryption_version: 2,
+        publishes_jwks: true,
+        ..Default::default()
+    };
+    let record = RingRecord {
+        created: Some(keyraft_core::clock::UnixMillis(7)),
+        is_announced: true,
+        revision: 5,
+        settings,
+    };
+    let change =
+        RingChange { min_encryption_version: Some(3), has_hmac_keys: Some(true), ..Default::default() };
+    assert_eq!(bytes(&record), [codec::FORMAT_VERSION, 1, 7, 1, 5, 251, 0x10, 0x0e, 2, 0, 0, 1, 0]);
+    assert_eq!(bytes(&change), [codec::FORMAT_VERSION, 0, 0, 1, 3, 0, 0, 1, 1]);
+    fuzz(vec![bytes(&record)], |value| RingRecord::of(&[(A::RING, V::Bytes(value.into()))].into()).is_some());
+    fuzz(vec![bytes(&change)], |value| {
+        let change = RingChange::of(&[(A::RING_CHANGE, V::Bytes(value.into()))].into());
+        change.map(|change| (change.to_string(), change.apply(settings, KeyAlgorithm::Ed25519, 3))).is_some()
+    });
+}

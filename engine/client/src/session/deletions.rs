@@ -70,7 +70,8 @@ impl Subject {
                 deletes = true;
                 [Some((*id, CKR_OBJECT_HANDLE_INVALID)), None]
             }
-            SlotRequest::Find { template, after: None } => {
+            // A version leaves the list of key rings with each rotation.
+            SlotRequest::Find { template, after: None } if !template.contains_key(&A::RING_SEARCH) => {
                 let mut hasher = DefaultHasher::new();
                 (template, is_logged_in).hash(&mut hasher);
                 search = Some(hasher.finish());

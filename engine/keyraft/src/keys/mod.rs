@@ -19,5 +19,3 @@ pub(crate) mod key_type;
 pub(crate) mod mechanism;
 mod signatures; // signatures and public keys
 pub(crate) mod wrapping; // wraps, unwraps and derives keys
-
-pub(crate) use key::Key;

@@ -355,10 +355,17 @@ async fn other_keys_are_neither_used_nor_retired() {
 async fn versions_are_what_the_specification_says() {
     let (_dir, member) = one_member().await;
     let (group, aes) = (member.group().blocking(), || KeySpec::aes(128));
-    for spec in [KeySpec::rsa(2048), aes().label("a"), aes().id([1]), aes().sign_only(), aes().derives()] {
+    for spec in [
+        KeySpec::ml_kem_768(),
+        KeySpec::ed25519().encrypt_only(),
+        aes().label("a"),
+        aes().id([1]),
+        aes().sign_only(),
+        aes().derives(),
+    ] {
         assert_refused(group.key_ring("orders", spec), "KeySpec::aes");
     }
-    for name in ["", "orders/v1", &"a".repeat(65)] {
+    for name in ["", "orders/v1", "..", &"a".repeat(129)] {
         assert_refused(group.key_ring(name, aes()), "name is invalid");
     }
     group.key_ring("orders", aes().protected()).expect("creates it");

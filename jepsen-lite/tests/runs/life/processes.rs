@@ -185,9 +185,13 @@ fn assert_passes(seed: u64, steps: &Steps<'_>) -> Counts {
 fn key_ring_decrypts_exactly_with_the_versions_that_exist() {
     let script: Script = include_str!("key-ring.life").parse().expect("is a script");
     let counts = assert_passes(script.seed, &Steps::Given(&script.steps));
-    for name in
-        ["ciphertexts decrypted", "ciphertexts without their version", "keyraft key restore", "keys got back"]
-    {
+    for name in [
+        "ciphertexts decrypted",
+        "ciphertexts below the minimum",
+        "ciphertexts without their version",
+        "keyraft key restore",
+        "keys got back",
+    ] {
         assert!(counts.contains_key(name), "no '{name}' in {counts:?}");
     }
     assert!(

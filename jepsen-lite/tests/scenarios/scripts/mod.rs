@@ -27,7 +27,7 @@
 //! they appear as the variable that has them, or as `<hex1>`, `<hex2>` and so on. `common.txt` runs before every script.
 //!
 //! The simulated token has AES, HMAC and Ed25519 keys. A test needs real processes for other keys, for TLS, for standard input
-//! and terminals, for the module and the library, which `key-ring` and `value watch` use, for an operator that ends its own
+//! and terminals, for the module and the library, which `value watch` uses, for an operator that ends its own
 //! access, and for what the program prints around a command: the request that waits for approval, the warning of a list without
 //! a quorum, and the errors of commands for stopped members.
 

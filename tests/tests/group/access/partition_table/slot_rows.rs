@@ -5,8 +5,8 @@ use super::rows::{rows, within};
 use super::setup::{Setup, UNUSED_HANDLE, aes, handle, secret, template};
 use cryptoki_sys::*;
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, Mechanism, ObjectId, Parameters, Revision, UseKind,
-    ValueLeaseId,
+    AttributeType as A, AttributeValue as V, Attributes, Mechanism, ObjectId, Parameters, Revision,
+    RingChange, UseKind, ValueLeaseId,
 };
 use keyraft_protocol::Persistence::{self, Protected, Replicated, Session};
 use keyraft_protocol::{
@@ -63,6 +63,8 @@ pub struct Keys {
     kem: [KeyRef; 2],
     pub session: KeyRef,
     protected: ObjectId,
+    /// The version of a key ring, and that of a protected one.
+    rings: [ObjectId; 2],
     /// The samples change and delete these.
     spare: [ObjectId; 3],
     wrapped: Vec<u8>,
@@ -108,6 +110,19 @@ impl Keys {
         let one = |keep, flags: &[u64]| setup.create(keep, aes(keep, flags)).remove(0).key;
         let usages = [CKA_ENCRYPT, CKA_DECRYPT, CKA_SIGN, CKA_EXTRACTABLE];
         let (aes, wrapping) = (one(Replicated, &usages), one(Replicated, &[CKA_WRAP, CKA_UNWRAP]));
+        let ring = |keep, name: &str| {
+            let id = format!("key-ring/{name}-{}", handle(&aes));
+            let mut template = template(keep, &[], &[(CKA_VALUE_LEN, 32)]);
+            template.extend([
+                (A::LABEL, V::Bytes(format!("{id}/v1-{:016x}", 0).into())),
+                (A::ID, V::Bytes(id.into())),
+            ]);
+            handle(
+                &setup.create(keep, C::Generate { mechanism: Mechanism::plain(CKM_AES_KEY_GEN), template })
+                    [0]
+                .key,
+            )
+        };
         let ec = setup.create(Replicated, ec_pair(Replicated));
         let public = template(Replicated, &[CKA_ENCAPSULATE], &[(CKA_PARAMETER_SET, CKP_ML_KEM_768)]);
         let private = template(Replicated, &[CKA_DECAPSULATE], &[]);
@@ -122,6 +137,7 @@ impl Keys {
             kem: [0, 1].map(|half| kem[half].key.clone()),
             session: one(Session, &usages),
             protected: handle(&one(Protected, &[])),
+            rings: [ring(Replicated, "plain"), ring(Protected, "protected")],
             spare: [handle(&aes), handle(&wrapping), handle(&aes)],
             wrapped: wrapped.0.to_vec(),
             aes,
@@ -151,6 +167,7 @@ impl Keys {
             kem: [key(), key()],
             session,
             protected: UNUSED_HANDLE,
+            rings: [UNUSED_HANDLE; 2],
             spare: [UNUSED_HANDLE; 3],
             ..self.clone()
         }
@@ -165,6 +182,11 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
         change: change(),
         key,
         attributes: [(A::LABEL, V::Bytes(b"new".into()))].into(),
+    };
+    let configure = |version| S::SetAttributes {
+        change: change(),
+        key: KeyRef::Object(version),
+        attributes: [RingChange { deletion_allowed: Some(true), ..RingChange::default() }.attribute()].into(),
     };
     let create = |keep, row: fn(Expected) -> Row| {
         let call = move |(by, next_door): (C, _)| {
@@ -195,6 +217,7 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
         S::Info => [(S::Info, LISTS)];
         S::Find { .. } => [
             (S::Find { template: Attributes::new(), after: None }, LISTS),
+            (S::Find { template: [(A::RING_SEARCH, V::Bool(true))].into(), after: None }, LISTS),
             (S::Find { template: [(A::VALUE, V::Bytes(b"password".into()))].into(), after: None }, uses(Yes)),
         ];
         S::Read(_) => [(S::Read(object), READS)];
@@ -242,6 +265,8 @@ pub fn calls(setup: &Setup, keys: &Keys) -> Vec<(S, Row)> {
         S::SetAttributes { key: KeyRef::Object(_), .. } => [
             (rename(KeyRef::Object(spare)), changes(NO_OBJECT)),
             (rename(KeyRef::Object(keys.protected)), CHANGES_PROTECTED),
+            (configure(keys.rings[0]), changes(NO_OBJECT)),
+            (configure(keys.rings[1]), [NO_WRITE, PROHIBITED, NO_TOKEN, NO_OBJECT, NO_OBJECT, Forbidden, Yes]),
         ];
         S::Destroy { .. } => [
             (S::Destroy { change: change(), object: spare }, changes(NO_OBJECT)),
