@@ -253,7 +253,8 @@ impl Scope {
     pub fn restrict(&self, answer: &mut SlotAnswer) {
         match answer {
             SlotAnswer::Record(record) => {
-                if !self.withhold(record) {
+                let is_shown = self.withhold(record);
+                if !is_shown {
                     *answer = SlotAnswer::Done;
                 }
             }

@@ -101,7 +101,7 @@ fn values_stay_within_their_prefixes(root: &Group) -> Result<(), Error> {
 async fn scope_holds_on_every_interface() -> Result<(), Error> {
     let kmip = KmipGroup::form(&[Embedded, SoftHsm], "", &[]).await;
     run_json(&kmip.group, "operator add root --out root").await;
-    let root = Group::connect_with(ConnectOptions::new().operator(kmip.group.path("root")))?;
+    let root = Group::connect_with(ConnectOptions::new().operator(kmip.group.path("root"))?)?;
     one_encrypts_and_another_decrypts(&root)?;
     values_stay_within_their_prefixes(&root)?;
     kmip.run("kmip_scopes.py", &[]);

@@ -60,6 +60,8 @@ for command in (
 ):
     run(command)
 keyraft("client", "set", "one", "--login", "certificate")
+with open("one/client.toml", "a", encoding="utf-8") as file:
+    file.write("generate_ivs = true\n")
 os.environ["KEYRAFT_CONFIG"] = os.path.abspath("one/client.toml")
 SESSION = pkcs11.lib(os.environ["KMIP_MODULE"]).get_token().open(rw=True, user_pin="unused")
 KMIP = Connection("one", member=1, version=(2, 0))
