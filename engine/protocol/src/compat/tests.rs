@@ -211,3 +211,37 @@ fn released_peer_gets_no_grant_without_its_scope() {
         assert_eq!(matches!(sent, Response::Failed(_)), scope.is_some());
     }
 }
+
+#[test]
+fn released_peer_learns_nothing_about_http_ports() {
+    let (member, at) = (MemberId(2), keyraft_core::clock::UnixMillis(9));
+    let report = |kinds: &[ExpiryKind]| CertificateReport {
+        now: at,
+        expiries: kinds.iter().map(|kind| Expiry { kind: *kind, name: "a".into(), at }).collect(),
+        problems: Vec::new(),
+        ports: Vec::new(),
+        newer_than_backup: Vec::new(),
+    };
+    let rows = |reasons: &[Dependence]| {
+        let client = keyraft_core::domain::Principal("client:a".into());
+        Vec::from_iter(reasons.iter().map(|why| DependentApplication {
+            client: client.clone(),
+            member,
+            why: *why,
+        }))
+    };
+    let responses = |kinds: &[ExpiryKind], reasons: &[Dependence]| {
+        [
+            Response::Client(Answer::Certificates(report(kinds))),
+            Response::Member(MemberAnswer::Certificates(report(kinds))),
+            Response::Client(Answer::DependentApplications(rows(reasons))),
+            Response::Member(MemberAnswer::DependentApplications(rows(reasons))),
+        ]
+    };
+    let kinds = [ExpiryKind::KmipPort(member), ExpiryKind::HttpPort(member), ExpiryKind::HttpOwn(member)];
+    let reasons = [Dependence::FixedList, Dependence::OneHttpPort];
+    assert!(bytes(&(kinds, reasons)).ends_with(&[1, 2, 6, 2, 7, 2, 1, 3]));
+    for (all, known) in responses(&kinds, &reasons).into_iter().zip(responses(&kinds[..1], &reasons[..1])) {
+        assert_eq!(bytes(&RELEASED.write_response(all)), bytes(&known));
+    }
+}

@@ -298,7 +298,7 @@ async fn hanging_token_costs_one_connection() {
     })
     .await;
     eventually(async || {
-        sign(&mut client).and_then(|it| if it.status == 200 { Ok(()) } else { Err(it.text) })
+        sign(&mut http.client(2, &token)).and_then(|it| if it.status == 200 { Ok(()) } else { Err(it.text) })
     })
     .await;
 }
