@@ -12,8 +12,9 @@ use data_encoding::BASE64;
 use futures::FutureExt;
 use keyraft_client::objects::ObjectClient;
 use keyraft_client::objects::rings::{Listing, Ring, RingError, RingName, Versioned};
-use keyraft_core::domain::{AttributeType, KeyAlgorithm, Mechanism};
+use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism};
 use keyraft_core::limits::OPERATION_DATA_MAX_BYTES;
+use std::sync::atomic::{AtomicBool, Ordering};
 use zeroize::Zeroizing;
 
 /// A route, with what its path has besides the key's name.
@@ -46,6 +47,8 @@ pub(super) struct Use<'a> {
     objects: &'a ObjectClient<Sender>,
     ring: &'a Ring,
     listing: Listing,
+    /// True once an item has named a version that the listing lacks.
+    has_missed: AtomicBool,
 }
 
 pub(super) async fn answer(
@@ -69,7 +72,7 @@ pub(super) async fn answer(
     let warning = has_context.then(|| format!("'context' has no effect: {NO_DERIVATION}"));
     let has_hmacs = matches!(route, Route::Verify(_)) && verifies_hmacs(items)?;
     let operation = Operation::read(route, has_hmacs, fields)?;
-    let work = Use { operation, objects: &session.objects, ring: &ring, listing };
+    let work = Use { operation, objects: &session.objects, ring: &ring, listing, has_missed: false.into() };
     work.check(batch.as_deref())?;
     let reply = match batch {
         Some(items) => batch::run(&work, items, fields).boxed().await?,
@@ -153,7 +156,7 @@ impl Use<'_> {
             Operation::Decrypt => each_has("ciphertext"),
             Operation::Sign(..) | Operation::Verify(_) if !key.is_pair() => Err(cannot_sign(key)),
             Operation::Hmac(_, Some(number)) if self.listing.is_confirmed => {
-                Ok(self.listing.numbered(number, AttributeType::SIGN).map(drop)?)
+                Ok(self.listing.numbered(number, A::SIGN).map(drop)?)
             }
             _ => Ok(()),
         }
@@ -170,12 +173,12 @@ impl Use<'_> {
             }
             Operation::Decrypt => {
                 let (ciphertext, associated) = (versioned(item, "ciphertext")?, associated_data(item)?);
-                let plaintext = ring.decrypt(objects, &ciphertext, &associated).await?;
+                let plaintext = self.decrypt(&ciphertext, &associated).await?;
                 Outcome { plaintext: Some(BASE64.encode(&plaintext).into()), ..Outcome::default() }
             }
             Operation::Rewrap => {
                 let (ciphertext, number) = (versioned(item, "ciphertext")?, key_version(item)?);
-                self.encrypt(number, &ring.decrypt(objects, &ciphertext, &[]).await?, &[]).await?
+                self.encrypt(number, &self.decrypt(&ciphertext, &[]).await?, &[]).await?
             }
             Operation::DataKey { shows_key } => {
                 let bits = item.number::<u32>("bits")?.unwrap_or(256);
@@ -188,7 +191,7 @@ impl Use<'_> {
                 Outcome { plaintext, ..self.encrypt(number, &key.0, &associated).await? }
             }
             Operation::Sign(options, number) => {
-                let key = self.algorithm_of(*number)?;
+                let key = self.check_version(*number, A::SIGN)?;
                 let (mechanism, input) = options.prepare(key, required_bytes(item, "input")?, false)?;
                 let signature = ring.sign(objects, *number, &mechanism, &input).await?;
                 let key_version = Some(signature.number);
@@ -198,7 +201,7 @@ impl Use<'_> {
                 let input = required_bytes(item, "input")?;
                 let Versioned { number, bytes } =
                     options.parse(&item.text("signature")?.unwrap_or_default())?;
-                let key = self.algorithm_of(Some(number))?;
+                let key = self.check_version(Some(number), A::VERIFY)?;
                 let (mechanism, input) = options.prepare(key, input, true)?;
                 self.verify(&mechanism, &input, Versioned { number, bytes: options.unmarshal(key, bytes)? })
                     .await?
@@ -208,7 +211,9 @@ impl Use<'_> {
                 Outcome { hmac: Some(hmac.to_string()), ..Outcome::default() }
             }
             Operation::VerifyHmac(mechanism) => {
-                self.verify(mechanism, &required_bytes(item, "input")?, versioned(item, "hmac")?).await?
+                let (input, hmac) = (required_bytes(item, "input")?, versioned(item, "hmac")?);
+                self.check_version(Some(hmac.number), A::VERIFY)?;
+                self.verify(mechanism, &input, hmac).await?
             }
         })
     }
@@ -220,9 +225,15 @@ impl Use<'_> {
                 "the plaintext has more than {OPERATION_DATA_MAX_BYTES} bytes: encrypt it with a key of transit/datakey"
             )));
         }
+        self.check_version(number, A::ENCRYPT)?;
         let ciphertext = self.ring.encrypt(self.objects, number, plaintext, associated).await?;
         let key_version = Some(ciphertext.number);
         Ok(Outcome { key_version, ciphertext: Some(ciphertext.text_with(&BASE64)), ..Outcome::default() })
+    }
+
+    async fn decrypt(&self, ciphertext: &Versioned, associated: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
+        self.check_version(Some(ciphertext.number.max(1)), A::DECRYPT)?;
+        Ok(self.ring.decrypt(self.objects, ciphertext, associated).await?)
     }
 
     async fn verify(&self, mechanism: &Mechanism, input: &[u8], signature: Versioned) -> Result<Outcome> {
@@ -233,11 +244,18 @@ impl Use<'_> {
         Ok(Outcome { valid: Some(signer.is_some()), ..Outcome::default() })
     }
 
-    /// The type of a version. If there is none with this number, the ring says why when it is used.
-    fn algorithm_of(&self, number: Option<u32>) -> Result<KeyAlgorithm> {
-        let numbered =
-            number.and_then(|number| self.listing.numbered(number, AttributeType::VERIFY).ok()?.last());
-        Ok(numbered.unwrap_or(self.listing.newest()?).algorithm)
+    /// The type of a version, or of the newest one. A ring searches again before it refuses a version, because its member
+    /// may be cut off. That is left to the first such item, or a batch would cost a search for each.
+    fn check_version(&self, number: Option<u32>, usage: A) -> Result<KeyAlgorithm> {
+        let newest = self.listing.newest()?;
+        match number.map(|number| self.listing.numbered(number, usage)) {
+            Some(Ok([.., version])) => Ok(version.algorithm),
+            Some(Err(RingError::NoVersion(_))) if !self.has_missed.swap(true, Ordering::Relaxed) => {
+                Ok(newest.algorithm)
+            }
+            Some(Err(error)) => Err(error.into()),
+            _ => Ok(newest.algorithm),
+        }
     }
 }
 

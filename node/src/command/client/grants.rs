@@ -91,7 +91,7 @@ fn changed_grants(
     if let Some(oldest) = oldest.filter(|oldest| Some(oldest.to_string()) != previous) {
         text.push_str(&format!(
             "\nnote: its oldest grant is now '{oldest}'. New KMIP connections work there, and so do programs that \
-             connect with the library and name no partition"
+             connect with the library or by HTTP and name no partition"
         ));
     }
     CommandOutput::new(text, Grants::new(client, &roles)).with(Oldest { oldest_grant: oldest.cloned() })
