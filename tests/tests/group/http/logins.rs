@@ -116,7 +116,7 @@ async fn library_issues_tokens_and_binds_jwts() -> Result<(), keyraft::Error> {
 
     let http = HttpGroup::form(&[Embedded]).await;
     run_json(&http, "operator add root --out root").await;
-    let group = keyraft::Group::connect_with(ConnectOptions::new().operator(http.path("root"))?).await?;
+    let group = keyraft::Group::connect_with(ConnectOptions::new().operator(http.path("root"))?)?;
     let (admin, hour) = (group.admin(), std::time::Duration::from_secs(3600));
     let status = |token: &str| http.client(0, token).get("auth/token/lookup-self").status;
     admin.add_http_client("api", "default", ClientRole::User).await?;
