@@ -25,7 +25,7 @@ pub struct KmsPlugin {
     listen: PathBuf,
     /// Name of a key ring from 'keyraft key-ring create'
     #[arg(long, value_name = "NAME")]
-    key: Name,
+    key: keyraft_core::domain::RingName,
     /// The client.toml with which the plugin reaches the group
     #[arg(long, value_name = "FILE", env = "KEYRAFT_CONFIG")]
     client_config: PathBuf,

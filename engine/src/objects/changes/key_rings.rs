@@ -103,7 +103,7 @@ impl Objects {
             }
             let record = RingRecord {
                 created: given.created.filter(|_| !is_generated).or(Some(self.cx.clock.unix())),
-                is_announced: is_generated && existing.is_some_and(|ring| ring.settings.publishes_jwks),
+                is_announced: existing.is_some_and(|ring| ring.settings.publishes_jwks),
                 ..existing.unwrap_or(RingRecord { revision: 0, ..given })
             };
             template.extend([record.attribute()]);

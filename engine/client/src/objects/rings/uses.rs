@@ -82,12 +82,7 @@ impl Ring {
         input: &[u8],
         signature: &[u8],
     ) -> RingResult<Option<u32>> {
-        // A signature that names no version can be of one that was added a moment ago.
-        let listing = match number {
-            Some(_) => self.recent(client).await?,
-            None => self.describe(client).await?,
-        };
-        self.with_retry(client, listing, move |listing| async move {
+        let result = self.with_retry(client, self.recent(client).await?, move |listing| async move {
             let versions = match number {
                 Some(number) => listing.numbered(number, A::VERIFY)?,
                 None => listing.usable(),
@@ -110,9 +105,13 @@ impl Ring {
                     }
                 }
             }
-            Ok(None)
-        })
-        .await
+            // A signature that names no version can be of one that the listing lacks, so the ring is searched again.
+            number.map(|_| None).ok_or_else(|| RingError::NoVersion(String::new()))
+        });
+        match result.await {
+            Err(RingError::NoVersion(_)) if number.is_none() => Ok(None),
+            result => result,
+        }
     }
 }
 

@@ -345,7 +345,7 @@ pub fn format_rotation(seconds: u64) -> String {
 pub struct RingRecord {
     /// When the version was created. None if it is older than its record.
     pub created: Option<UnixMillis>,
-    /// True if it was generated while the JWKS was published, so that verifiers have to learn of it before it signs.
+    /// True if it was created while the JWKS was published, so that verifiers have to learn of it before it signs.
     pub is_announced: bool,
     /// Counts the changes of the settings.
     pub revision: u32,
