@@ -390,6 +390,7 @@ impl Permit<'_> {
                 return refuse("renaming token objects");
             }
             _ if object.is_value => &[Write],
+            _ if object.class == ObjectClass::Data => &[Manage, Extract],
             _ if object.class == ObjectClass::Certificate => &[Manage],
             Origin::Generated | Origin::WithVersion | Origin::Changed(_) => &[Manage],
             Origin::CopyOf(_) | Origin::Kept | Origin::Elsewhere => &[Manage, Extract],

@@ -38,7 +38,12 @@ impl Objects {
         kind: DeletionKind,
         until: Instant,
     ) -> SlotResult {
-        if self.cx.state.read(|state| state.request(change.request)).is_none() {
+        // A repetition finds its object gone. The id of another request must not lead past the checks.
+        let is_repeated = self.cx.state.read(|state| {
+            state.request(change.request).is_some()
+                && (!permit.is_scoped() || state.content_in(permit.partition(), object).is_none())
+        });
+        if !is_repeated {
             let found = Box::pin(self.lookup.linearizable_lookup(
                 permit.partition(),
                 object,
