@@ -54,6 +54,7 @@ def set_up():
     output = shell("".join(blocks("sh")) + "declare -px > variables")
     os.environ.update(re.findall(r'^declare -x (VAULT_\w+)="(.*)"$', Path("variables").read_text(), re.MULTILINE))
     assert '"ciphertext":"vault:v1:' in output, output
+    assert '"kid":"issuer:v1"' in output, output
     for name in ("secrets.enc.yaml", "terraform.tfstate"):
         assert "hunter2" not in Path(name).read_text(), name
     issuer = Issuer()
@@ -80,6 +81,12 @@ def use():
         ciphertext=$(bao write -field=ciphertext transit/encrypt/orders plaintext=YQ== key_version=1)
         ciphertext=$(bao write -field=ciphertext transit/rewrap/orders ciphertext="$ciphertext")
         [[ $ciphertext != vault:v1:* && $(bao write -field=plaintext transit/decrypt/orders ciphertext="$ciphertext") == YQ== ]]
+        (
+            unset VAULT_TOKEN
+            rm -f db-password
+            bao agent -config agent.hcl -exit-after-auth
+            [[ $(<db-password) == hunter2 ]]
+        )
     """)
 
 
@@ -111,10 +118,6 @@ def change(name):
         bao kv rollback -version=1 secret/{name}
         bao kv metadata put -custom-metadata=owner=shop secret/{name}
         bao kv metadata get secret/{name} | grep owner:shop
-        unset VAULT_TOKEN
-        rm -f db-password
-        bao agent -config agent.hcl -exit-after-auth
-        [[ $(<db-password) == hunter2 ]]
         export VAULT_TOKEN=$(bao write -field=token auth/jwt/login role=shop jwt=@jwt)
         bao token renew -increment=2h | grep 'token_duration *2h'
         bao token revoke -self
