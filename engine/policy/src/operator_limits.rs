@@ -12,6 +12,17 @@ use keyraft_protocol::{
 use keyraft_state::{OperatorLimit, State};
 use std::collections::BTreeSet;
 
+/// True for a binding whose keys members would fetch from an address that no binding has yet.
+pub(crate) fn names_new_address(state: &State, request: &R) -> bool {
+    let R::Management(request) = request else { return false };
+    match &**request {
+        M::Change { change: ManagementChange::HttpLogin(_, HttpLoginChange::Bind(_, binding)), .. } => {
+            !state.has_key_address(&binding.keys)
+        }
+        _ => false,
+    }
+}
+
 pub(crate) fn permits(state: &State, operator: &Name, limit: &OperatorLimit, request: &R) -> bool {
     let is_basic = match request {
         R::Status | R::StatusAtReadIndex | R::Standing | R::Topology { .. } | R::FixedMember | R::Copies => {

@@ -212,6 +212,9 @@ fn check_limit(
     }
     let role = state.operator_role(name).map(|role| role.to_string()).unwrap_or_default();
     let hint = match limit {
+        Some(OperatorLimit::Partitions(_)) if operator_limits::names_new_address(state, request) => {
+            "only an operator of the whole group names a new address of keys, so give the keys with --keys"
+        }
         Some(OperatorLimit::Partitions(_)) => {
             "name one of them if the command has --partition, or else ask an operator of the whole group"
         }

@@ -100,7 +100,7 @@ impl AccessTokens {
         verify().ok_or_else(|| {
             let text =
                 format!("{} cannot fetch the keys of the issuer: see its log", self.cx.named(self.cx.me));
-            ApiError::new(FailureKind::Busy, text)
+            ApiError::new(FailureKind::Deadline, text)
         })
     }
 

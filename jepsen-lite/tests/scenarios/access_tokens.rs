@@ -78,6 +78,8 @@ fn last_member_logs_in_and_renews_and_the_group_learns_of_it() {
         assert!(left(group, 2, &before).is_ok());
         let (first, time) = group.timed(|group| log_in(group, 2, ISSUER).expect("is held"));
         assert_within(time, ..=QUORUM_WAIT + seconds(2));
+        // A member waits for an election only during the first seconds after it has noticed the loss.
+        group.advance(QUORUM_WAIT);
         let (second, time) = group.timed(|group| log_in(group, 2, ISSUER).expect("is held"));
         assert_within(time, ..=COMMIT * 10);
         assert_eq!([&before, &first].map(|token| renew(group, 2, token, 300)), [Ok(300), Ok(300)]);
@@ -205,6 +207,6 @@ fn fetched_keys_follow_the_issuer_at_a_bounded_rate_and_bridge_its_outage() {
         group.advance(seconds(50));
         assert!(log_in(group, 0, Issuer(3)).is_ok() && group.logged("KR1403") > 0);
         group.advance(seconds(11));
-        assert_eq!(log_in(group, 0, Issuer(3)), Err(FailureKind::Busy));
+        assert_eq!(log_in(group, 0, Issuer(3)), Err(FailureKind::Deadline));
     });
 }
