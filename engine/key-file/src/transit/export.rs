@@ -72,14 +72,12 @@ fn read_hmac_key(text: &str) -> Result<Key> {
 /// A pair is in PEM, or in base64 of DER. Ed25519 may also be bare.
 fn read_key(text: &str, algorithm: KeyAlgorithm) -> Result<Key> {
     const ED25519_BYTES: usize = 64;
-    let bytes = match decode(text) {
-        Ok(bytes) if !algorithm.is_pair() || bytes.len() == ED25519_BYTES => {
-            return bare_key(algorithm, &bytes);
-        }
-        Ok(der) => der,
-        Err(_) if algorithm.is_pair() => Zeroizing::new(text.into()),
-        Err(problem) => return Err(problem),
-    };
+    // PEM can pass for base64, whose second alphabet has the hyphen.
+    let is_pem = algorithm.is_pair() && text.starts_with("-----BEGIN");
+    let bytes = if is_pem { Zeroizing::new(text.into()) } else { decode(text)? };
+    if !algorithm.is_pair() || bytes.len() == ED25519_BYTES {
+        return bare_key(algorithm, &bytes);
+    }
     let mut file = KeyFile::default();
     crate::read_any(&bytes, &mut Passwords::none(), &mut file)?;
     let [item] = <[_; 1]>::try_from(file.items).map_err(|_| NO_PRIVATE_KEY)?;

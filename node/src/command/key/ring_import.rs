@@ -55,6 +55,7 @@ pub(super) async fn run(
     let mut warnings = import.warnings();
     let mut additions = import.missing().await?;
     import.leave_out_deleted(&mut additions, &mut warnings).await?;
+    import.check_hmac_keys(&additions)?;
     let created = import.create(&additions, traits.extractable, global).await?;
     warn_of_libp11(objects, &created).await;
     warnings.extend(BTreeSet::from_iter(created.iter().flat_map(|row| row.warnings.clone())));
@@ -228,17 +229,23 @@ impl<'a> Import<'a> {
         warnings.extend((retired > 0).then(|| {
             format!("{retired} versions were retired here, and are left out: 'keyraft key restore' brings them back")
         }));
-        let has_version = |it: &&Addition<'_>| {
-            it.key.is_some()
-                || self.listing.versions.binary_search_by(|other| other.name.cmp(&it.name)).is_ok()
+        Ok(())
+    }
+
+    /// Refuses an HMAC key whose version is neither in the ring nor in the file.
+    fn check_hmac_keys(&self, additions: &[Addition<'_>]) -> Result<()> {
+        let Listing { name: ring, versions, .. } = &self.listing;
+        let is_in_ring = |name| versions.binary_search_by(|other| other.name.cmp(name)).is_ok();
+        let Some(lone) = additions.iter().find(|it| it.key.is_none() && !is_in_ring(&it.name)) else {
+            return Ok(());
         };
-        additions.iter().find(|it| !has_version(it)).map_or(Ok(()), |lone| {
-            let number = lone.name.number;
-            Err(CommandError::refused(
-                format!("the file has only HMAC keys, and the key ring '{ring}' has no version {number}. Nothing was imported"),
-                "import the export of encryption-key or signing-key first",
-            ))
-        })
+        let number = lone.name.number;
+        Err(CommandError::refused(
+            format!(
+                "the file has only HMAC keys, and the key ring '{ring}' has no version {number}. Nothing was imported"
+            ),
+            "import the export of encryption-key or signing-key first",
+        ))
     }
 
     async fn create(
