@@ -74,7 +74,8 @@ RANDOM_IV = T.CryptographicParameters(T.BlockCipherMode.GCM, T.TagLength(16), T.
 
 def earlier_copy_ends_with_the_narrowing():
     copy = DATA.copy({Attribute.TOKEN: False, Attribute.LABEL: "copy"})
-    copy.encrypt(SECRET, mechanism=Mechanism.AES_ECB)
+    for key in (copy, OTHER):
+        key.encrypt(SECRET, mechanism=Mechanism.AES_ECB)
     allow("key:data=encrypt key:kek=wrap,unwrap key:rsa=sign,wrap,unwrap values:app/=read")
     refused(exceptions.KeyHandleInvalid, lambda: copy.encrypt(SECRET, mechanism=Mechanism.AES_ECB))
     refused(exceptions.ObjectHandleInvalid, lambda: copy.copy({Attribute.LABEL: "second"}))
