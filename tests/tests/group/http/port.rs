@@ -185,7 +185,7 @@ async fn check_audit_log(http: &HttpGroup, token: &str) {
         records.filter(|record| record["who"] == "client:shop" && record["action"] == action).count()
     };
     let logins = count("login").await;
-    assert!(count("create").await > 0 && count("encrypt").await == 0);
+    assert!(count("generate").await > 0 && count("encrypt").await == 0);
     run_json(http, "option set audit_uses true").await;
     (0..3).for_each(|_| drop(encrypt(&mut http.client(0, token))));
     http.client(0, token).post("secret/data/a", json!({ "data": {} })).expect(200);
