@@ -142,7 +142,8 @@ fn with_ring_usages(spec: KeySpec) -> Result<KeySpec, Error> {
     let possible = narrowed(KeySpec::aes(256)).extractable().attributes;
     let has_only_possible = spec.attributes.iter().all(|(name, value)| possible.get(name) == Some(value));
     if has_only_possible && RingSettings::default().check(spec.key_type).is_ok() {
-        return Ok(narrowed(spec));
+        // An imported AES version may have further usages. An RSA key would be expected to decrypt.
+        return Ok(if encrypts { spec } else { spec.sign_only() });
     }
     let text = "a key ring has AES keys that only encrypt, or keys that only sign, and names them itself: use a spec such \
                 as KeySpec::aes without a label or an id";
