@@ -81,9 +81,10 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
         Some(address) => Some(MonitoringPort::bind(address).await?),
         None => None,
     };
+    let http = Arc::new(http_port::HttpPort::default());
     let start = async {
         let deployment = Some(deployment::of_this_process(config));
-        let http_server: Option<Arc<dyn HttpServer>> = Some(Arc::new(http_port::HttpPort::default()));
+        let http_server: Option<Arc<dyn HttpServer>> = Some(http.clone());
         let member = member::MemberConfig { deployment, http_server, ..config.member_config()? };
         let files = Some(secrets::files_beside(&config.path));
         let started =
@@ -121,6 +122,7 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
     drop(monitors);
     match error {
         None => {
+            let _drained = http.drain().await;
             running.stop().await;
             Ok(())
         }

@@ -29,17 +29,31 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
+use tokio::sync::{RwLock, RwLockWriteGuard};
 
 /// The first line and the headers of a request.
 const HEAD_MAX_BYTES: usize = 64 * 1024;
 /// A refused body of up to this size is skipped. After a longer one, the connection is closed.
 const SKIPPED_BODY_MAX_BYTES: u64 = 4 * 1024;
+/// How long a member that stops waits for the requests in progress.
+const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 /// What the connections of one run of a member share.
 #[derive(Default)]
 pub(super) struct HttpPort {
     sessions: Arc<Sessions>,
     large_bodies: Arc<LargeBodies>,
+    /// Each request in progress is a reader.
+    in_progress: RwLock<()>,
+}
+
+impl HttpPort {
+    /// Waits for the requests in progress, and refuses new ones until the result is dropped. A change needs the whole
+    /// member, and its client knows no other one at which it could repeat it.
+    pub async fn drain(&self) -> Option<RwLockWriteGuard<'_, ()>> {
+        tokio::time::timeout(DRAIN_MAX, self.in_progress.write()).await.ok()
+    }
 }
 
 impl HttpServer for HttpPort {
@@ -48,8 +62,13 @@ impl HttpServer for HttpPort {
             Arc::new(ThisConnection::new(service.clone(), connection.clone(), self.large_bodies.clone()));
         let translation = Connection::new(member.clone(), self.sessions.clone());
         let progress = Progress::default();
-        let requests =
-            Requests { connection: &connection, member: &member, translation, progress: &progress };
+        let requests = Requests {
+            port: self,
+            connection: &connection,
+            member: &member,
+            translation,
+            progress: &progress,
+        };
         let mut serving = pin!(
             http1::Builder::new()
                 // Otherwise hyper would look for the end of the connection during a request, and drop the request.
@@ -81,6 +100,7 @@ impl HttpServer for HttpPort {
 
 /// The requests of one connection.
 struct Requests<'a> {
+    port: &'a HttpPort,
     connection: &'a HttpConnection,
     member: &'a ThisConnection,
     translation: Connection,
@@ -91,7 +111,8 @@ impl Requests<'_> {
     async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let length = request.body().size_hint().upper().unwrap_or(u64::MAX);
         self.progress.take_answered();
-        let is_open = self.connection.begin_request();
+        let in_progress = self.port.in_progress.try_read();
+        let is_open = in_progress.is_ok() && self.connection.begin_request();
         let mut response = if is_open {
             self.member.begin_request(length);
             let answer = AssertUnwindSafe(async { self.translation.answer(request).await }).catch_unwind();
@@ -106,7 +127,7 @@ impl Requests<'_> {
         } else {
             failure(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "the connection was idle, and was closed for a newer one",
+                "nothing was done, because the member is stopping or has closed this idle connection: connect again",
             )
         };
         self.member.end_request();

@@ -116,10 +116,22 @@ async fn requests_are_limited_counted_and_recorded() {
     check_audit_log(&http, &shop).await;
     check_quotas(&http, &shop, &bank).await;
 
-    // An open connection does not hold up the end of the member.
+    // A member that stops finishes the change in progress, and does not wait for idle connections.
     let mut idle = http.client(0, &shop);
     encrypt(&mut idle);
+    let mut probe = http.client(0, "");
+    let mut changing = probe.connect().expect("connects");
+    let head =
+        format!("POST /v1/transit/keys/last HTTP/1.1\r\nX-Vault-Token: {shop}\r\nExpect: 100-continue\r\n");
+    assert_eq!(changing.send(&format!("{head}Content-Length: 2\r\n\r\n")).expect("is answered").0, 100);
+    let change = std::thread::spawn(move || {
+        while probe.get("sys/health").status == 200 {
+            std::thread::sleep(keyraft_tests::POLL_INTERVAL);
+        }
+        changing.send("{}").expect("is answered").0
+    });
     http.stop(0).await;
+    assert_eq!(change.join().expect("ends"), 200);
     idle.try_send("GET", "sys/health", &[], "").expect_err("is closed");
     let log = http.members[0].log();
     assert!(!log.contains(Event::TaskNotStopped.code()) && !log.contains(&shop), "{log}");
