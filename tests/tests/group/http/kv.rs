@@ -1,5 +1,6 @@
 //! KV version 2, and what the other interfaces see of it.
 
+use keyraft_core::clock::Clock;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, Revision};
 use keyraft_node::exit::Exit;
 use keyraft_protocol::{Consistency, ValueEdit};
@@ -7,7 +8,7 @@ use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::commands::{expect, run, run_json, run_lines};
 use keyraft_tests::group::write_private;
 use keyraft_tests::http::{HttpClient, HttpGroup, Reply};
-use keyraft_tests::{Group, STEP_LIMIT, eventually, keys};
+use keyraft_tests::{Group, STEP_LIMIT, backups, eventually, keys};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -261,7 +262,11 @@ async fn scopes_protection_and_rules_guard_every_edit() {
         .get("secret/data/app/other?version=1")
         .expect(404);
 
-    let rule = "operator add one --out one\noperator add two --out two\napproval set --required 2 --approvers one,two --partition default";
+    backups::new_key(&http, "way-out");
+    let rule = "recovery-key add way-out.pem
+        operator add one --out one
+        operator add two --out two
+        approval set --required 2 --approvers one,two --partition default";
     run_lines(&http, rule).await;
     let objects = keys::objects(&http.members[0].socket, STEP_LIMIT);
     for name in ["app/other", "app/in/a"] {
@@ -315,7 +320,6 @@ async fn writers_at_all_members_lose_nothing_and_the_last_member_still_reads() {
     ] {
         assert!(reply.expect(status)["warnings"][0].as_str().is_some_and(|text| text.contains("no quorum")));
     }
-    last.post("secret/data/counter", json!({ "data": {} })).expect(503);
 
     for at in 0..2 {
         http.start(at).await;
@@ -325,5 +329,16 @@ async fn writers_at_all_members_lose_nothing_and_the_last_member_still_reads() {
     assert_eq!(http.client(0, &token).get("secret/data/fields").data(), fields["data"]);
     http.wait_applied().await;
     (0..2).for_each(|at| http.kill(at));
-    http.client(2, &token).get("secret/data/fields").expect(503);
+    let mut clients = [(); 2].map(|()| http.client(2, &token));
+    let [reader, writer] = &mut clients;
+    // Each is repeated until its deadline.
+    std::thread::scope(|scope| {
+        scope.spawn(|| writer.post("secret/data/counter", json!({ "data": {} })).expect(503));
+        // A primary answers until its lease ends.
+        let start = Clock.now();
+        while let Some(reply) = Some(reader.get("secret/data/fields")).filter(|reply| reply.status != 503) {
+            assert!(reply.expect(200)["warnings"].is_null() && Clock.now() < start + STEP_LIMIT);
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    });
 }
