@@ -4,7 +4,15 @@ import os
 from kmip_wire import Connection, T, aes, aes_key, keyraft, name
 
 import pkcs11
-from pkcs11 import Attribute, GCMParams, KeyType, Mechanism, MechanismFlag, ObjectClass, exceptions
+from pkcs11 import (
+    Attribute,
+    GCMParams,
+    KeyType,
+    Mechanism,
+    MechanismFlag,
+    ObjectClass,
+    exceptions,
+)
 
 READABLE = {Attribute.SENSITIVE: False, Attribute.EXTRACTABLE: True}
 SECRET = b"sixteen byte key"
