@@ -108,10 +108,9 @@ impl Error {
     pub(crate) fn of_decryption(error: ApiError) -> Self {
         if is_invalid_ciphertext(&error) { Self::InvalidCiphertext(error.message) } else { error.into() }
     }
-}
 
-impl From<RingError> for Error {
-    fn from(error: RingError) -> Self {
+    /// This is no `From`, because programs cannot name the type.
+    pub(crate) fn of_ring(error: RingError) -> Self {
         match error {
             RingError::InvalidCiphertext(why) => Self::InvalidCiphertext(why),
             other => ApiError::from(other).into(),

@@ -20,7 +20,7 @@ impl KeyVersion {
     /// # Errors
     /// [`Error::InvalidCiphertext`] if it is no ciphertext of [`KeyRing::encrypt`](crate::KeyRing::encrypt).
     pub fn of(ciphertext: &[u8]) -> Result<Self, Error> {
-        let (number, random) = parse_header(ciphertext)?;
+        let (number, random) = parse_header(ciphertext).map_err(Error::of_ring)?;
         Ok(Self { number, random })
     }
 

@@ -103,8 +103,11 @@ impl Group {
     /// [`Group::find_or_generate`]. An operator or a member is also refused while the ring is deleted and can be restored.
     pub async fn key_ring(&self, call: &Call, name: &str, spec: KeySpec) -> Result<KeyRing, Error> {
         let (spec, ring) = (with_ring_usages(spec)?, new_ring(name)?);
-        let (listing, _) = ring.create(&call.creating(spec.is_protected).await?, &ring_spec(&spec)).await?;
-        let newest = listing.newest()?;
+        let (listing, _) = ring
+            .create(&call.creating(spec.is_protected).await?, &ring_spec(&spec))
+            .await
+            .map_err(Error::of_ring)?;
+        let newest = listing.newest().map_err(Error::of_ring)?;
         // A ring whose newest version was deleted still decrypts, and can be rotated.
         let mut row = newest.key.clone();
         row.attributes.insert(ring_usage(newest.algorithm), AttributeValue::Bool(true));
@@ -119,13 +122,24 @@ impl Group {
     /// [`Error::NotFound`] if there is none.
     pub async fn find_key_ring(&self, call: &Call, name: &str) -> Result<KeyRing, Error> {
         let ring = new_ring(name)?;
-        let key_type = ring.open(&call.objects().await?).await?.newest()?.algorithm;
+        let key_type = ring
+            .open(&call.objects().await?)
+            .await
+            .map_err(Error::of_ring)?
+            .newest()
+            .map_err(Error::of_ring)?
+            .algorithm;
         Ok(KeyRing { group: self.clone(), ring, spec: KeySpec { key_type, ..KeySpec::aes(256) } })
     }
 
     /// All key rings of the partition, by name.
     pub async fn key_rings(&self, call: &Call) -> Result<Vec<KeyRingInfo>, Error> {
-        rings::list(&call.objects().await?).await?.iter().map(KeyRingInfo::of).collect()
+        rings::list(&call.objects().await?)
+            .await
+            .map_err(Error::of_ring)?
+            .iter()
+            .map(KeyRingInfo::of)
+            .collect()
     }
 }
 
@@ -181,7 +195,10 @@ impl KeyRing {
         #[copied] data: &[u8],
         #[copied] associated_data: &[u8],
     ) -> Result<Vec<u8>, Error> {
-        Ok(self.ring.encrypt_with_header(&call.objects().await?, data, associated_data).await?)
+        self.ring
+            .encrypt_with_header(&call.objects().await?, data, associated_data)
+            .await
+            .map_err(Error::of_ring)
     }
 
     /// The same with a text as the result, which clients of the HTTP port can decrypt: `vault:v3:` and base64.
@@ -191,7 +208,12 @@ impl KeyRing {
         #[copied] data: &[u8],
         #[copied] associated_data: &[u8],
     ) -> Result<String, Error> {
-        Ok(self.ring.encrypt(&call.objects().await?, None, data, associated_data).await?.to_string())
+        Ok(self
+            .ring
+            .encrypt(&call.objects().await?, None, data, associated_data)
+            .await
+            .map_err(Error::of_ring)?
+            .to_string())
     }
 
     /// Decrypts data or a data key with the version that encrypted it. The ciphertext may also be a
@@ -207,7 +229,10 @@ impl KeyRing {
         #[copied] ciphertext: &[u8],
         #[copied] associated_data: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>, Error> {
-        Ok(self.ring.decrypt_any(&call.objects().await?, ciphertext, associated_data).await?)
+        self.ring
+            .decrypt_any(&call.objects().await?, ciphertext, associated_data)
+            .await
+            .map_err(Error::of_ring)
     }
 
     /// Returns a random key of 32 bytes, and its ciphertext of 76 bytes. Encrypt your data with the key in your own
@@ -236,7 +261,10 @@ impl KeyRing {
         #[copied] ciphertext: &[u8],
         #[copied] associated_data: &[u8],
     ) -> Result<Vec<u8>, Error> {
-        Ok(self.ring.rewrap(&call.objects().await?, ciphertext, associated_data, false).await?)
+        self.ring
+            .rewrap(&call.objects().await?, ciphertext, associated_data, false)
+            .await
+            .map_err(Error::of_ring)
     }
 
     /// Adds a version, which encrypts or signs from then on. Programs that rotate at the same time may share one new version. It is
@@ -248,7 +276,9 @@ impl KeyRing {
     /// [`Error::Refused`] if the ring has 10,000 versions that are not retired.
     pub async fn rotate(&self, call: &Call) -> Result<KeyVersion, Error> {
         let objects = call.creating(self.spec.is_protected).await?;
-        Ok(KeyVersion::new(&self.ring.rotate(&objects, Some(ring_spec(&self.spec))).await?))
+        Ok(KeyVersion::new(
+            &self.ring.rotate(&objects, Some(ring_spec(&self.spec))).await.map_err(Error::of_ring)?,
+        ))
     }
 
     /// Asks the group for the version that encrypts or signs. That is the newest, unless a
@@ -262,13 +292,16 @@ impl KeyRing {
         let current = |listing: rings::Listing| async move {
             Ok(KeyVersion::new(&listing.current(Clock.unix())?.name))
         };
-        Ok(self.ring.with_retry(&objects, self.ring.search(&objects).await?, current).await?)
+        self.ring
+            .with_retry(&objects, self.ring.search(&objects).await.map_err(Error::of_ring)?, current)
+            .await
+            .map_err(Error::of_ring)
     }
 
     /// Asks the group for the versions that are not retired, the oldest first. A member without a quorum names those
     /// that it knows.
     pub async fn versions(&self, call: &Call) -> Result<Vec<KeyVersion>, Error> {
-        let listing = self.ring.search(&call.objects().await?).await?;
+        let listing = self.ring.search(&call.objects().await?).await.map_err(Error::of_ring)?;
         let mut names = Vec::from_iter(listing.versions.iter().map(|version| KeyVersion::new(&version.name)));
         names.dedup();
         Ok(names)
@@ -276,7 +309,7 @@ impl KeyRing {
 
     /// Asks the group for its type and its settings.
     pub async fn info(&self, call: &Call) -> Result<KeyRingInfo, Error> {
-        KeyRingInfo::of(&self.ring.describe(&call.objects().await?).await?)
+        KeyRingInfo::of(&self.ring.describe(&call.objects().await?).await.map_err(Error::of_ring)?)
     }
 
     /// Changes settings, all of them or none. Only an operator changes those of a protected ring.
@@ -285,7 +318,7 @@ impl KeyRing {
     /// [`Error::Refused`] names the setting that the ring cannot have. An operator gets [`Error::NotFinal`] if a minimum is
     /// raised or the JWKS is withdrawn, but a member that is away may still serve without that.
     pub async fn configure(&self, call: &Call, change: KeyRingChange) -> Result<KeyRingInfo, Error> {
-        let listing = self.ring.configure(&call.objects().await?, change.0).await?;
+        let listing = self.ring.configure(&call.objects().await?, change.0).await.map_err(Error::of_ring)?;
         if change.0.may_restrict() {
             call.confirm_revocation().await?;
         }
@@ -304,7 +337,11 @@ impl KeyRing {
     /// are deleted one by one, the oldest first, so after another error some may be gone. The call can be repeated.
     pub async fn retire_below(&self, call: &Call, number: u32) -> Result<Vec<KeyVersion>, Error> {
         let pause = async { call.pause(Self::REFRESH) };
-        confirmed(call, self.ring.retire_below(&call.objects().await?, number, pause).await?).await
+        confirmed(
+            call,
+            self.ring.retire_below(&call.objects().await?, number, pause).await.map_err(Error::of_ring)?,
+        )
+        .await
     }
 
     /// Deletes all versions, and returns them. **Their ciphertexts cannot be decrypted afterwards.**
@@ -313,7 +350,7 @@ impl KeyRing {
     /// [`Error::Refused`] unless its [deletion is allowed](crate::KeyRingChange::deletion_allowed), or if it is protected.
     /// After another error some versions may be gone, and the call can be repeated.
     pub async fn delete(&self, call: &Call) -> Result<Vec<KeyVersion>, Error> {
-        confirmed(call, self.ring.delete(&call.objects().await?).await?).await
+        confirmed(call, self.ring.delete(&call.objects().await?).await.map_err(Error::of_ring)?).await
     }
 }
 

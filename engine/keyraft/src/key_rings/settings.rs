@@ -98,7 +98,7 @@ pub struct KeyRingInfo {
 
 impl KeyRingInfo {
     pub(super) fn of(listing: &Listing) -> Result<Self, Error> {
-        let (newest, settings) = (listing.newest()?, listing.settings);
+        let (newest, settings) = (listing.newest().map_err(Error::of_ring)?, listing.settings);
         Ok(Self {
             name: listing.name.to_string(),
             key_type: KeyType::of(newest.algorithm),

@@ -83,8 +83,8 @@ impl KeyRing {
     /// version has in [`KeyRing::jwks`].
     pub async fn sign_jwt(&self, call: &Call, claims: &str) -> Result<String, Error> {
         let objects = call.objects().await?;
-        let listing = self.ring.open(&objects).await?;
-        let current = listing.current(Clock.unix())?;
+        let listing = self.ring.open(&objects).await.map_err(Error::of_ring)?;
+        let current = listing.current(Clock.unix()).map_err(Error::of_ring)?;
         let unknown =
             || Error::Refused(format!("JOSE has no signatures with a key of type {}", current.algorithm));
         let (alg, kid) = (jose_name(current.algorithm).ok_or_else(unknown)?, key_id(&current.name));
@@ -92,7 +92,11 @@ impl KeyRing {
         let signed = [header.as_str(), claims].map(|part| BASE64URL_NOPAD.encode(part.as_bytes())).join(".");
         let named = usual_mechanism(current.algorithm)?;
         let (mechanism, input) = (named.mechanism(&[], &[]), named.token_input(signed.clone().into()));
-        let signature = self.ring.sign(&objects, Some(current.name.number), &mechanism, &input).await?;
+        let signature = self
+            .ring
+            .sign(&objects, Some(current.name.number), &mechanism, &input)
+            .await
+            .map_err(Error::of_ring)?;
         Ok(format!("{signed}.{}", BASE64URL_NOPAD.encode(&signature.bytes)))
     }
 
@@ -101,16 +105,29 @@ impl KeyRing {
     /// # Errors
     /// [`Error::Refused`] for a ring of secret keys, or of a type that JOSE lacks.
     pub async fn jwks(&self, call: &Call) -> Result<String, Error> {
-        Ok(self.ring.describe(&call.objects().await?).await?.jwks()?)
+        self.ring
+            .describe(&call.objects().await?)
+            .await
+            .map_err(Error::of_ring)?
+            .jwks()
+            .map_err(Error::of_ring)
     }
 
     async fn key_type(&self, call: &Call) -> Result<KeyAlgorithm, Error> {
-        Ok(self.ring.open(&call.objects().await?).await?.newest()?.algorithm)
+        Ok(self
+            .ring
+            .open(&call.objects().await?)
+            .await
+            .map_err(Error::of_ring)?
+            .newest()
+            .map_err(Error::of_ring)?
+            .algorithm)
     }
 
     async fn sign_by(&self, call: &Call, named: NamedMechanism, message: &[u8]) -> Result<String, Error> {
         let (mechanism, input) = (named.mechanism(&[], &[]), named.token_input(message.to_vec()));
-        let mut signature = self.ring.sign(&call.objects().await?, None, &mechanism, &input).await?;
+        let mut signature =
+            self.ring.sign(&call.objects().await?, None, &mechanism, &input).await.map_err(Error::of_ring)?;
         if named.is_ecdsa() {
             signature.bytes = ecdsa::to_der(&signature.bytes);
         }
@@ -132,7 +149,11 @@ impl KeyRing {
             signature = ecdsa::from_der(&signature, curve).ok_or(Error::InvalidSignature)?;
         }
         let (mechanism, input) = (named.mechanism(&[], &[]), named.token_input(message.to_vec()));
-        let signer = self.ring.verify(&call.objects().await?, number, &mechanism, &input, &signature).await?;
+        let signer = self
+            .ring
+            .verify(&call.objects().await?, number, &mechanism, &input, &signature)
+            .await
+            .map_err(Error::of_ring)?;
         signer.map(drop).ok_or(Error::InvalidSignature)
     }
 }

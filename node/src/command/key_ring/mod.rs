@@ -12,6 +12,7 @@ use uses::{RingCipher, RingEncrypt, RingSign, RingVerify};
 
 /// The type of a ring for which none is named.
 pub(crate) const USUAL_TYPE: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
+const USE_PERIOD: &str = "use a time from 1h to 36500d, such as 90d, or 'never'";
 
 /// Manage and use key rings, the keys with versions
 #[derive(Debug, Subcommand)]
@@ -93,7 +94,7 @@ pub struct RingPlace {
 #[derive(Debug, Args)]
 pub struct SettingOptions {
     /// The group adds a version whenever the newest one is this old: at least 1h, or 'never'
-    #[arg(long, value_name = "TIME", value_parser = parse_rotation)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_period)]
     rotate_every: Option<u64>,
     /// Let the HTTP port give the public keys to anybody. A new version then signs only after 15 minutes
     #[arg(long, value_name = "BOOL")]
@@ -118,10 +119,15 @@ impl SettingOptions {
     }
 }
 
+/// The range is checked with the other settings.
+fn parse_period(text: &str) -> Result<u64, &'static str> {
+    if text == "never" { Ok(0) } else { duration::parse_seconds(text).ok_or(USE_PERIOD) }
+}
+
+/// The same for a file, which is invalid if a value is out of its range.
 pub(crate) fn parse_rotation(text: &str) -> Result<u64, &'static str> {
-    let seconds = if text == "never" { Some(0) } else { duration::parse_seconds(text) };
     let is_valid = |seconds: &u64| *seconds == 0 || limits::RING_ROTATION_SECONDS.contains(seconds);
-    seconds.filter(is_valid).ok_or("use a time from 1h to 36500d, such as 90d, or 'never'")
+    parse_period(text).ok().filter(is_valid).ok_or(USE_PERIOD)
 }
 
 impl Action for KeyRingCommand {
