@@ -275,7 +275,7 @@ impl AccessTokens {
         let jwt = Jwt::parse(text).map_err(forbidden)?;
         attempt.note("issuer", jwt.claimed("iss"));
         attempt.note("subject", jwt.claimed("sub"));
-        let no_role = || forbidden("no JWT binding has this role: see 'keyraft client jwt-bindings'");
+        let no_role = || forbidden("no JWT binding has this role: see 'keyraft client list-bindings'");
         let role: Name = role.parse().map_err(|_| no_role())?;
         let has_quorum = self.catch_up().await;
         let state = self.cx.state.read(State::clone);

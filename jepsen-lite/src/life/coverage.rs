@@ -58,7 +58,7 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
         ],
     ),
     (Drawn, &["client token", "client revoke-token", "client bind-jwt", "client unbind-jwt"]),
-    (READS, &["client tokens", "client jwt-bindings"]),
+    (READS, &["client list-tokens", "client list-bindings"]),
     (Drawn, &["recovery-key add", "recovery-key replace", "recovery-key remove"]),
     (Drawn, &["check", "member can-stop", "value get", "value put", "value delete", "apply", "export"]),
     (

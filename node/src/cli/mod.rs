@@ -41,8 +41,8 @@ const LOCAL_CONFIG: &str = "keyraft.toml";
 
 /// The last words of commands that only read.
 const QUERIES: [&str; 13] = [
-    "tokens",
-    "jwt-bindings",
+    "list-tokens",
+    "list-bindings",
     "list",
     "show",
     "get",

@@ -152,13 +152,15 @@ pub enum ManagementRejection {
          set {0} --login certificate'"
     )]
     NeedsPin(ApplicationName),
-    #[error("the client '{0}' has no access token with the accessor {1}: see 'keyraft client tokens {0}'")]
+    #[error(
+        "the client '{0}' has no access token with the accessor {1}: see 'keyraft client list-tokens {0}'"
+    )]
     NoSuchToken(ApplicationName, keyraft_core::domain::Accessor),
     #[error(
         "this access token of the client '{0}' was revoked, or its certificate or binding has ended or is suspended"
     )]
     TokenEnded(ApplicationName),
-    #[error("the client '{0}' has no JWT binding with the role '{1}': see 'keyraft client jwt-bindings'")]
+    #[error("the client '{0}' has no JWT binding with the role '{1}': see 'keyraft client list-bindings'")]
     NoSuchRole(ApplicationName, Name),
     #[error("the role '{0}' belongs to the client '{1}': use another role")]
     RoleInUse(Name, ApplicationName),

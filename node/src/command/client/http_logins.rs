@@ -21,7 +21,7 @@ pub enum HttpLoginCommand {
         life: LifeOptions,
     },
     /// List the valid access tokens, also those of logins
-    Tokens {
+    ListTokens {
         /// Only those of this application
         name: Option<Name>,
     },
@@ -30,7 +30,7 @@ pub enum HttpLoginCommand {
     RevokeToken {
         /// Name of the application
         name: Name,
-        /// The token's accessor, from 'keyraft client tokens'
+        /// The token's accessor, from 'keyraft client list-tokens'
         #[arg(group = "tokens")]
         accessor: Option<Accessor>,
         /// Revoke all its tokens. Its certificate and its JWT bindings can get new ones
@@ -49,7 +49,7 @@ pub enum HttpLoginCommand {
         role: Option<Name>,
     },
     /// List the JWT bindings
-    JwtBindings {
+    ListBindings {
         /// Only those of this application
         name: Option<Name>,
     },
@@ -146,7 +146,7 @@ impl Action for HttpLoginCommand {
                 Ok(CommandOutput::new(text.expose(), Token::new(&token))
                     .with(Secret { token: text.expose().into() }))
             }
-            Self::Tokens { name } => Ok(list_tokens(client.access_tokens(name.clone()).await?)),
+            Self::ListTokens { name } => Ok(list_tokens(client.access_tokens(name.clone()).await?)),
             Self::RevokeToken { name, accessor, .. } => {
                 client.change_http_login(name, HttpLoginChange::RevokeTokens(*accessor)).await?;
                 Ok(CommandOutput::done(match accessor {
@@ -168,7 +168,7 @@ impl Action for HttpLoginCommand {
                 client.change_http_login(name, HttpLoginChange::Unbind(role.clone())).await?;
                 Ok(CommandOutput::done(format!("the JWT binding {role} was removed, with its access tokens")))
             }
-            Self::JwtBindings { name } => {
+            Self::ListBindings { name } => {
                 let mut rows = client.jwt_bindings().await?;
                 rows.retain(|_, row| name.as_ref().is_none_or(|name| row.client == *name));
                 Ok(list_bindings(&rows))

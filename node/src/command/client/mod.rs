@@ -172,11 +172,11 @@ impl Action for ClientCommand {
         "client set web --login certificate",
         "client set db --keys readable",
         "client token shop --ttl 8h",
-        "client tokens shop",
+        "client list-tokens shop",
         "client revoke-token shop --all",
-        "client bind-jwt shop --issuer https://kubernetes.default.svc --audience keyraft --subject system:serviceaccount:shop:web --keys jwks.json",
+        "client bind-jwt shop --issuer https://cluster.example.com --audience keyraft --subject system:serviceaccount:shop:web --keys jwks.json",
         "client unbind-jwt shop",
-        "client jwt-bindings",
+        "client list-bindings",
         "client authority",
         "client quota list",
         "client quota set web --objects 100 --calls 500",
@@ -188,7 +188,7 @@ impl Action for ClientCommand {
     const VERB_TASKS: &[(&str, &str)] = &[
         ("Everyday commands", "list show add renew config authority"),
         ("Manage access", "grant revoke set quota resume"),
-        ("Logins at the HTTP port", "token tokens revoke-token bind-jwt unbind-jwt jwt-bindings"),
+        ("Logins at the HTTP port", "token list-tokens revoke-token bind-jwt unbind-jwt list-bindings"),
         ("Dangerous commands", "remove"),
     ];
 

@@ -77,7 +77,7 @@ impl FromStr for Accessor {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let bytes = HEXLOWER.decode(text.as_bytes()).ok().and_then(|bytes| bytes.try_into().ok());
-        bytes.map(Self).ok_or("an accessor has 16 hexadecimal digits: see 'keyraft client tokens'")
+        bytes.map(Self).ok_or("an accessor has 16 hexadecimal digits: see 'keyraft client list-tokens'")
     }
 }
 
