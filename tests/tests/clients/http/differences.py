@@ -1,12 +1,16 @@
 """The differences from OpenBao that the differential test allows. Each names a row of the manual's table."""
 
+import copy
 import re
 
+from sequences import INCREMENTS
 from servers import MANUAL
 
 # (row, keyraft's status, whether it applies to a request and to OpenBao's description of its key).
 # OpenBao does not get such a request, so that both sides keep the same state.
 REFUSALS = []
+# (row, a function that returns the body that means to OpenBao what the request means to keyraft).
+TRANSLATIONS = []
 # (row, a function that takes the difference out of the answers of OpenBao and of keyraft).
 ADJUSTMENTS = []
 
@@ -17,11 +21,15 @@ def rows_of_the_manual():
 
 
 def rows():
-    return {rule[0] for rule in REFUSALS + ADJUSTMENTS}
+    return {rule[0] for rule in REFUSALS + TRANSLATIONS + ADJUSTMENTS}
 
 
 def refusal(row, status):
     return lambda applies: REFUSALS.append((row, status, applies))
+
+
+def translation(row):
+    return lambda translate: TRANSLATIONS.append((row, translate))
 
 
 def adjustment(row):
@@ -48,6 +56,26 @@ def replace(answer, name, value):
 def number(value):
     """A field as a number, or None."""
     return int(value) if re.fullmatch(r"-?\d+", str(value)) else None
+
+
+@adjustment("mounts")
+def description_of_a_mount(request, openbao, keyraft):
+    if request.route == "sys/internal":
+        for answer in (openbao, keyraft):
+            answer.body["data"] = {name: answer.data[name] for name in ("path", "type", "options")}
+
+
+@translation("null")
+def null_setting(request, reference):
+    if request.route == "transit/keys/config":
+        return {name: value for name, value in request.fields.items() if value is not None}
+    return request.body
+
+
+@adjustment("batches")
+def items_of_other_types(request, openbao, keyraft):
+    if openbao.status == 500 and "failed to parse batch input" in str(openbao.body) and "batch_results" in data_of(keyraft):
+        openbao.status, openbao.body = keyraft.status, copy.deepcopy(keyraft.body)
 
 
 @refusal("namespaces", 403)
@@ -136,7 +164,19 @@ def identity(request, openbao, keyraft):
         fields["entity_id"] = ""
         fields["metadata" if "metadata" in fields else "meta"]["client"] = "job"
         if "display_name" in fields:
-            fields["display_name"] = "job"
+            fields.update(display_name="job", explicit_max_ttl=24 * 3600)
+        for name in ("last_renewal", "last_renewal_time"):
+            fields.pop(name, None)
+
+
+@translation("tokens")
+def shorter_renewal(request, reference):
+    if request.route == "auth/token/renew-self":
+        token = reference.server.send("GET", "auth/token/lookup-self", None, reference.headers(request))
+        asked = INCREMENTS.get(request.fields.get("increment", 0))
+        if token.status == 200 and asked and asked < token.data["ttl"] - 60:
+            return request.body | {"increment": token.data["ttl"]}
+    return request.body
 
 
 def token_fields(request, answer):
@@ -151,13 +191,15 @@ def bad_input(request, openbao, keyraft):
 
 @adjustment("messages")
 def messages(request, openbao, keyraft):
+    if openbao.status == 404 and not data_of(openbao) and "errors" not in openbao.body:
+        openbao.body = {"errors": openbao.body["warnings"] if openbao.body else []}
     for answer in (openbao, keyraft):
         if isinstance(answer.body, dict):
             if answer.body.get("errors"):
                 answer.body["errors"] = ["<text>"]
             if "warnings" in answer.body:
                 warnings = answer.body["warnings"] or []
-                answer.body["warnings"] = any("no_such_field" in warning for warning in warnings)
+                answer.body["warnings"] = answer.status == 200 and any("no_such_field" in warning for warning in warnings)
         for item in data_of(answer).get("batch_results", []):
             if item.get("error"):
                 item["error"] = "<text>"

@@ -1,6 +1,7 @@
 """Sends the same drawn sequences of requests to OpenBao and to a group, and compares the answers.
 
-Each request goes to a drawn member. KEYRAFT_HTTP_SEEDS=FIRST..END selects other seeds.
+Each request goes to a drawn member. KEYRAFT_HTTP_SEEDS=FIRST..END selects other seeds, and KEYRAFT_HTTP_SHORTENED says
+how many failed sequences are shortened.
 """
 
 import collections
@@ -8,7 +9,7 @@ import copy
 import json
 import os
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from urllib.parse import quote
 
 import differences
@@ -28,7 +29,7 @@ from side import Side
 
 SEEDS = "0..48"
 # Shortening a sequence replays it many times.
-SHORTENED_MAX = 12
+SHORTENED_MAX = int(os.environ.get("KEYRAFT_HTTP_SHORTENED", "3"))
 
 
 @dataclass
@@ -82,6 +83,10 @@ class Comparison:
         sides = [Side(server, self.jwts) for server in self.servers]
         for request in requests:
             mismatch = self.compare(request, *sides)
+            # An intended difference may have given a result to only one side.
+            for name in sides[0].results.keys() ^ sides[1].results.keys():
+                for side in sides:
+                    side.results.pop(name, None)
             if mismatch:
                 yield mismatch
                 # The states may differ from here on.
@@ -98,7 +103,11 @@ class Comparison:
                 if actual.status == status and differences.names_a_reason(actual):
                     return None
                 return Mismatch(request, (row, request.route, actual.status), f"the manual: {status} ({row})\nkeyraft: {actual}")
-        expected = reference.send(request)
+        translated = request
+        for row, translate in differences.TRANSLATIONS:
+            before, translated = translated, replace(translated, body=translate(translated, reference))
+            self.used_rows[row] += before != translated
+        expected = reference.send(translated)
         text = "\n".join(f"{name}: {it.status} {json.dumps(it.body)}" for name, it in (("OpenBao", expected), ("keyraft", actual)))
         if reference.bad_signatures or group.bad_signatures:
             text = f"these do not verify:\nOpenBao: {reference.bad_signatures}\nkeyraft: {group.bad_signatures}"

@@ -92,7 +92,7 @@ def use():
 
 def change(name):
     """What needs a quorum."""
-    client = hvac.Client()
+    client = hvac.Client(verify="ca.pem")
     transit, kv = client.secrets.transit, client.secrets.kv.v2
     transit.create_key(name, key_type="ed25519")
     signature = transit.sign_data(name, "YQ==")["data"]["signature"]
@@ -127,7 +127,7 @@ def change(name):
 
 def call_until(stop, started, url, writes):
     """Calls one member without a pause. hvac repeats nothing, so it notices every failure."""
-    client = hvac.Client(url)
+    client = hvac.Client(url, verify="ca.pem")
     while not stop.is_set():
         plaintext = base64.b64encode(os.urandom(20)).decode()
         ciphertext = client.secrets.transit.encrypt_data("orders", plaintext=plaintext)["data"]["ciphertext"]

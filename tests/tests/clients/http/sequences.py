@@ -14,6 +14,8 @@ KEY_TYPES = ["aes256-gcm96", "aes128-gcm96", "ecdsa-p256", "ecdsa-p384", "ecdsa-
 HASH_BYTES = {name: kind.digest_size for name, kind in HASHES.items()}
 MERGE_PATCH = {"Content-Type": "application/merge-patch+json"}
 SECRETS = ["a", "a", "a", "a", "a/b", "a/b/c", "Db_1.x", "%C3%A4%20b"]
+# What a renewal asks for, in seconds. 0 is the default.
+INCREMENTS = {0: 3600, 600: 600, "7200": 7200, "20m": 1200, "3h": 10800, "100h": 360000}
 ABSENT = object()
 
 
@@ -385,7 +387,7 @@ class Tokens(Sequence):
         self.add("GET", "auth/token/lookup-self", None, self.token())
 
     def renew(self):
-        body = present(increment=self.value([0, 600, "1200", "20m", "1h"], ["soon", "100h"], given=0.8))
+        body = present(increment=self.value(list(INCREMENTS), ["soon"], given=0.8))
         self.add("write", "auth/token/renew-self", body, self.token())
 
     def revoke(self):

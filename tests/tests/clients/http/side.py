@@ -54,11 +54,13 @@ class Side:
             return {name: self.resolve(part) for name, part in value.items()}
         return [self.resolve(part) for part in value] if isinstance(value, list) else value
 
+    def headers(self, request):
+        return {name: "".join(value) if isinstance(value, list) else value for name, value in self.resolve(request.headers).items()}
+
     def send(self, request):
         if request.route == "transit/encrypt":
             self.plaintexts.update(str(item.get("plaintext")) for item in request.items)
-        headers = {name: "".join(value) if isinstance(value, list) else value for name, value in self.resolve(request.headers).items()}
-        answer = self.server.send(request.method, request.path, self.resolve(request.body), headers, request.member)
+        answer = self.server.send(request.method, request.path, self.resolve(request.body), self.headers(request), request.member)
         if request.route == "transit/sign" and answer.status == 200:
             self.verify_signatures(request, answer.data)
         return Answer(answer.status, self.normalized(request, None, answer.body))
