@@ -1,9 +1,10 @@
 """The differences from OpenBao that the differential test allows. Each names a row of the manual's table."""
 
 import copy
+import json
 import re
 
-from sequences import INCREMENTS
+from sequences import INCREMENTS, LONG_NUMBER
 from servers import MANUAL
 
 # (row, keyraft's status, whether it applies to a request and to OpenBao's description of its key).
@@ -145,6 +146,22 @@ def many_versions(request, key):
 @refusal("contents of secrets", 400)
 def null_content(request, key):
     return is_write(request, "secret/data") and request.fields.get("data", {}) is None
+
+
+@adjustment("contents of secrets")
+def rounded_numbers(request, openbao, keyraft):
+    if request.route == "secret/data" and keyraft.status == 200:
+        openbao.body = json.loads(json.dumps(openbao.body).replace(str(int(float(LONG_NUMBER))), str(LONG_NUMBER)))
+
+
+@translation("metadata")
+def patch_of_metadata(request, reference):
+    if (request.method, request.route) != ("PATCH", "secret/metadata"):
+        return request.body
+    labels = request.fields.get("custom_metadata", {})
+    if isinstance(labels, dict):
+        labels = {name: str(value) if isinstance(value, int) else value for name, value in labels.items()}
+    return request.fields | {"custom_metadata": labels}
 
 
 @adjustment("metadata")

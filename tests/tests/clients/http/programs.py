@@ -11,6 +11,7 @@ import re
 import select
 import socket
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from threading import Event
@@ -30,6 +31,8 @@ from servers import (
 )
 
 PORT = free_port()
+# A script starts about twenty large programs.
+SCRIPT_SECONDS = 240
 PAGE = (MANUAL / "how-to/http.md").read_text()
 # What the last block of each section prints. That block only uses keys and secrets.
 USES = {"sops": "password: hunter2", "cosign": "Verified OK", "OpenTofu": '"hunter2"', "bao": "hunter2"}
@@ -46,7 +49,7 @@ def blocks(language, heading=None):
 
 
 def shell(script):
-    return run("bash", "-euo", "pipefail", "-c", f"exec 2>&1\n{script}")
+    return run("bash", "-euo", "pipefail", "-c", f"exec 2>&1\n{script}", timeout=SCRIPT_SECONDS)
 
 
 def set_up():
@@ -65,6 +68,7 @@ def set_up():
 
 def use():
     """What needs only one member."""
+    print("uses", time.strftime("%T"), flush=True)
     for heading, expected in USES.items():
         output = shell(blocks("sh", heading)[-1])
         assert expected in output, f"{heading}: {output}"
@@ -92,6 +96,7 @@ def use():
 
 def change(name):
     """What needs a quorum."""
+    print("changes", time.strftime("%T"), flush=True)
     client = hvac.Client(verify="ca.pem")
     transit, kv = client.secrets.transit, client.secrets.kv.v2
     transit.create_key(name, key_type="ed25519")

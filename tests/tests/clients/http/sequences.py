@@ -16,6 +16,8 @@ MERGE_PATCH = {"Content-Type": "application/merge-patch+json"}
 SECRETS = ["a", "a", "a", "a", "a/b", "a/b/c", "Db_1.x", "%C3%A4%20b"]
 # What a renewal asks for, in seconds. 0 is the default.
 INCREMENTS = {0: 3600, 600: 600, "7200": 7200, "20m": 1200, "3h": 10800, "100h": 360000}
+# It has no exact floating-point form.
+LONG_NUMBER = 2**53 + 1
 ABSENT = object()
 
 
@@ -306,7 +308,7 @@ class Secrets(Sequence):
         return f"secret/{route}/{self.random.choice(SECRETS)}"
 
     def content(self, depth=0):
-        values = ["text", "", "ä\n\"\u2028", 0, -7, 1.5, 2**53 + 1, True, None, None, [1, None, {"a": None}]]
+        values = ["text", "", "ä\n\"\u2028", 0, -7, 1.5, LONG_NUMBER, True, None, None, [1, None, {"a": None}]]
         names = self.random.sample("abcd", self.random.randrange(4))
         return {name: self.content(depth + 1) if depth < 2 and self.chance(0.3) else self.random.choice(values) for name in names}
 

@@ -68,9 +68,9 @@ class Server:
         return answer
 
 
-def run(*command, **options):
+def run(*command, timeout=STEP_SECONDS, **options):
     """Runs a program that must succeed, and returns its output."""
-    done = subprocess.run(command, capture_output=True, text=True, timeout=STEP_SECONDS, check=False, **options)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False, **options)
     assert done.returncode == 0, f"{' '.join(command)}\nended with {done.returncode}:\n{done.stdout}{done.stderr}"
     return done.stdout
 
