@@ -38,8 +38,10 @@ impl Target<'_> {
     /// A delete or an expiry would either destroy objects that no listing has shown, or leave an earlier content as the
     /// value.
     pub fn check_may_remove(&self, record: &AttributeRecord) -> ApiResult<()> {
+        if !self.holders.is_empty() {
+            may_touch(&ObjectFlags::of(record), A::DESTROYABLE, self.permit)?;
+        }
         match self.holders {
-            [] => return Ok(()),
             // The log refuses a protected value, which deleting the others would not change.
             [value, other, ..] if !value.object.protected => {
                 let text = format!(
@@ -50,11 +52,10 @@ impl Target<'_> {
                     value.id(),
                     other.id()
                 );
-                return Err(ApiError::new(FailureKind::Refused, text));
+                Err(ApiError::new(FailureKind::Refused, text))
             }
-            _ => {}
+            _ => Ok(()),
         }
-        may_touch(&ObjectFlags::of(record), A::DESTROYABLE, self.permit)
     }
 }
 
