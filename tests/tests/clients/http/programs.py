@@ -68,7 +68,7 @@ def set_up():
 
 def use():
     """What needs only one member."""
-    print("uses", time.strftime("%T"), flush=True)
+    print("uses", time.strftime("%T"), file=sys.stderr)
     for heading, expected in USES.items():
         output = shell(blocks("sh", heading)[-1])
         assert expected in output, f"{heading}: {output}"
@@ -96,7 +96,7 @@ def use():
 
 def change(name):
     """What needs a quorum."""
-    print("changes", time.strftime("%T"), flush=True)
+    print("changes", time.strftime("%T"), file=sys.stderr)
     client = hvac.Client(verify="ca.pem")
     transit, kv = client.secrets.transit, client.secrets.kv.v2
     transit.create_key(name, key_type="ed25519")
@@ -145,7 +145,7 @@ def call_until(stop, started, url, writes):
 
 
 def ask(line, answer):
-    """Asks mod.rs to cause or repair a fault."""
+    """Asks mod.rs to cause or repair a fault. Any other line on standard output would repair it too."""
     print(line, flush=True)
     assert sys.stdin.readline() == f"{answer}\n"
 
