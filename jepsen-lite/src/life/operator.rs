@@ -193,6 +193,8 @@ pub struct Watch {
     pub is_foreign: bool,
     /// True once the user may have been granted the partition anew, and so must not see the changes up to then.
     pub precedes_grant: bool,
+    /// True if a version of the secret may have been deleted or destroyed since it has caught up.
+    pub precedes_withdrawal: bool,
 }
 
 #[derive(Clone)]

@@ -23,7 +23,7 @@ const SHORT_LIFE: Duration = *VALUE_LIFE.start();
 /// No life lasts as long.
 const LONG_LIFE: Duration = Duration::from_secs(24 * 3600);
 /// The name of the value that is edited as OpenBao's clients do it.
-pub const SECRET: &str = "s";
+const SECRET: &str = "s";
 /// How often a step looks whether a value has expired.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -166,6 +166,9 @@ impl Life<'_> {
             ValueEdit::Put { .. } => Change::Transact(vec![write(caller.place(SECRET), Some(number))]),
             _ => Change::EditSecret(caller.place(SECRET), edit.clone()),
         };
+        if let Some(watch) = self.watches.get_mut(caller.partition) {
+            watch.precedes_withdrawal |= matches!(edit, ValueEdit::Delete(_) | ValueEdit::Destroy(_));
+        }
         self.begin_write();
         let send = async |objects: Objects<'_>| Ok(objects.edit_value(SECRET, &edit).await?.0);
         let outcome = self.predicted_call(caller, change, send)?;

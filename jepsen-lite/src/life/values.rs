@@ -307,12 +307,13 @@ impl Life<'_> {
                     });
                     return self.follow(
                         caller.partition,
-                        Watch { generation, ..watch },
+                        Watch { generation, precedes_withdrawal: false, ..watch },
                         writes.collect(),
                         page.next.complete_up_to(),
                     );
                 }
                 (Some(Err(ValueError::TooOld(_))), Some(watch)) if watch.precedes_grant && pin.is_some() => {}
+                (Some(Err(ValueError::TooOld(_))), Some(watch)) if watch.precedes_withdrawal => {}
                 (Some(Err(ValueError::TooOld(_))), Some(watch)) => {
                     if let Some(keeper) = self.keeper_of_history(&watch, caller.at) {
                         return Check::Watches.fails(format!(
@@ -348,6 +349,7 @@ impl Life<'_> {
             due: Vec::new(),
             is_foreign: false,
             precedes_grant: false,
+            precedes_withdrawal: false,
         };
         self.follow(caller.partition, watch, Vec::new(), revision)
     }
@@ -371,9 +373,7 @@ impl Life<'_> {
                 Some(content) => watch.contents.insert(name.clone(), *content),
                 None => watch.contents.remove(name),
             };
-            // A watch that is behind skips the put of a version that was deleted since, and still gets that deletion.
-            let may_repeat = content.is_none() && name == super::transactions::SECRET;
-            if before == *content && !may_repeat || *revision <= watch.revision || !is_ordered {
+            if before == *content || *revision <= watch.revision || !is_ordered {
                 return fails("which is repeated or out of order");
             }
             self.count("changes watched");

@@ -100,7 +100,8 @@ pub(super) fn now() -> Moment {
 /// a request for all changes of the partition, so the audit log then records reads of values that nobody watches.
 ///
 /// A watch stops reading when it is 1,024 changes or 1 MiB ahead of its caller. If the caller then stays away for longer
-/// than the members keep changes, the watch becomes [too old](Error::RevisionTooOld).
+/// than the members keep changes, the watch becomes [too old](Error::RevisionTooOld). So does one that has not
+/// received a version of a secret before that is deleted or destroyed.
 ///
 /// ```
 /// # doc_group::run(async |group| {

@@ -105,7 +105,7 @@ impl History {
         }
     }
 
-    /// Drops the contents for which `is_withdrawn` holds. Their changes stay, so no watch ends.
+    /// Drops the contents for which `is_withdrawn` holds. Their changes stay, so only the watches that need them end.
     pub fn withdraw(&mut self, is_withdrawn: impl Fn(&str, &Holder) -> bool) {
         for events in self.0.values_mut() {
             for Event { name, value, previous, .. } in &mut events.kept {

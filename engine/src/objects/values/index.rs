@@ -40,7 +40,7 @@ impl Holder {
     }
 
     /// True for a content in the history that nobody may read any more. While it is the present one, only the log hides
-    /// it, so that a watch that skips it gets a later change.
+    /// it, so that a new listing never has what has ended a watch.
     pub fn is_gone(&self, state: &State, now: UnixMillis) -> bool {
         let is_replaced = || state.data_object(self.id()).is_none_or(|it| it.index != self.object.index);
         self.is_withdrawn || matches!(self.object.hiding, Hiding::At(due) if due <= now && is_replaced())

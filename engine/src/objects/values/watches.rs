@@ -49,13 +49,13 @@ fn events_after(
                 .all(|(other, holder)| !follows(holder.object.index, Some(other), index, name));
         return is_unchanged.then(Default::default);
     };
-    // A later change of the same name follows each of these.
-    let events = events.filter(|event| !event.value.as_ref().is_some_and(|value| value.is_gone(state, now)));
     let bytes =
         |event: &Event| event.name.len() + event.value.as_ref().map_or(0, |value| value.bytes as usize);
     let events = events.filter(|event| event.name.starts_with(prefix) && permit.reads_value(&event.name));
     let (events, following) = page(events.cloned(), usize::MAX, bytes);
-    Some((events, following.map(|event| event.index)))
+    // Skipping such a put would show a part of its transaction, and then delete a name that the watch may never have seen.
+    let lacks_content = events.iter().filter_map(|event| event.value.as_ref()).any(|it| it.is_gone(state, now));
+    (!lacks_content).then(|| (events, following.map(|event| event.index)))
 }
 
 impl Values {
