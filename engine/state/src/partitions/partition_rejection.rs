@@ -19,7 +19,8 @@ pub enum PartitionRejection {
     TooMany,
     /// It still has objects.
     #[error(
-        "the partition '{0}' still has {1} objects: see 'keyraft key list --partition {0}', and move or delete them first"
+        "the partition '{0}' still has {1} objects: see 'keyraft key list --partition {0}', and move or delete them first. \
+         Only 'keyraft value delete --all --dry-run --partition {0}' shows the secrets whose present version is deleted"
     )]
     NotEmpty(Name, u64),
     /// The client has no grant, or the partition does not exist. It must not learn which.
