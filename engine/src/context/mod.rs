@@ -38,7 +38,7 @@ use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, FailureKind, ManagementRequest, MemberRequest, PeerGroup,
     Roster, RosterRow, Senders,
 };
-use keyraft_state::{Command, CommandResult, RequestContext, RequestState, State, SyncState};
+use keyraft_state::{Command, CommandResult, Hiding, RequestContext, RequestState, State, SyncState};
 use keyraft_token::TokenTimeouts;
 use tracing::warn;
 
@@ -97,7 +97,14 @@ impl Context {
 
     /// The envelope name of a finalized object of a partition.
     pub fn active_content(&self, partition: PartitionId, object: ObjectId) -> Option<ContentKey> {
-        self.state.read(|state| state.content_in(partition, object))
+        self.state.read(|state| self.content_now(state, partition, object))
+    }
+
+    /// The same in this state. It leaves out a value whose time of deletion has come, which no entry hides without a quorum.
+    pub fn content_now(&self, state: &State, partition: PartitionId, object: ObjectId) -> Option<ContentKey> {
+        let hiding = state.earlier().hiding_of(object);
+        let is_due = matches!(hiding, Hiding::At(due) if due <= self.clock.unix());
+        state.content_in(partition, object).filter(|_| !is_due)
     }
 
     /// True if members need a lease to use keys.

@@ -151,7 +151,7 @@ impl Reads {
                     return self.index.search_rings(permit, after, limits::FOUND_MAX);
                 }
                 let active = |id| {
-                    state.content_in(permit.partition(), id).is_some()
+                    self.cx.content_now(state, permit.partition(), id).is_some()
                         && state.object(id).is_some_and(|row| may_match(template, row.class, permit))
                 };
                 self.index.search_for(permit, (template, &[]), after, limits::FOUND_MAX, active)
@@ -315,7 +315,7 @@ impl IndexedObjects for VisibleObjects<'_> {
     fn find(&self, template: &Attributes, terms: &[Term]) -> Vec<ObjectId> {
         let Self(reads, permit) = self;
         reads.cx.state.read(|state| {
-            let is_active = |id| state.content_in(permit.partition(), id).is_some();
+            let is_active = |id| reads.cx.content_now(state, permit.partition(), id).is_some();
             reads.index.search_for(permit, (template, terms), None, usize::MAX - 1, is_active).objects
         })
     }

@@ -54,7 +54,8 @@ fn events_after(
     let events = events.filter(|event| event.name.starts_with(prefix) && permit.reads_value(&event.name));
     let (events, following) = page(events.cloned(), usize::MAX, bytes);
     // Skipping such a put would show a part of its transaction, and then delete a name that the watch may never have seen.
-    let lacks_content = events.iter().filter_map(|event| event.value.as_ref()).any(|it| it.is_gone(state, now));
+    let lacks_content =
+        events.iter().filter_map(|event| event.value.as_ref()).any(|it| it.is_gone(state, now));
     (!lacks_content).then(|| (events, following.map(|event| event.index)))
 }
 

@@ -1,5 +1,6 @@
 //! KV version 2, and what the other interfaces see of it.
 
+use keyraft_client::objects::ValueError;
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, Revision};
 use keyraft_node::exit::Exit;
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 const OFFICER: &str = "--kmip --partition default --role officer";
+const TOO_OLD: &str = "too old";
 
 fn put(client: &mut HttpClient, name: &str, data: Value) -> Value {
     client.post(&format!("secret/data/{name}"), json!({ "data": data })).data()
@@ -30,7 +32,10 @@ fn edit(client: &mut HttpClient, path: &str, versions: Value) {
 /// The changes after a revision, as a watch gets them.
 async fn watched(group: &Group, after: Revision) -> Vec<String> {
     let objects = keys::objects(&group.members[0].socket, STEP_LIMIT);
-    let page = objects.value_changes("", Some(after.into()), Duration::ZERO).await.expect("watches");
+    let page = match objects.value_changes("", Some(after.into()), Duration::ZERO).await {
+        Err(ValueError::TooOld(_)) => return vec![TOO_OLD.into()],
+        page => page.expect("watches"),
+    };
     let show = |change: keyraft_protocol::ValueChange| match change.value {
         Some(value) => format!("{} {}", change.name, String::from_utf8_lossy(&value.data.0)),
         None => format!("{} deleted", change.name),
@@ -167,17 +172,24 @@ async fn deleted_expired_and_destroyed_versions_leave_every_interface() {
         (vec![], json!([]))
     );
     assert!(objects.read(object).await.expect_err("is hidden").is_not_found());
-    assert_eq!(watched(&http, start).await, [r#"a {"n":2}"#, "a deleted"]);
+    assert_eq!(watched(&http, start).await, [TOO_OLD]);
+    assert_eq!(watched(&http, all_written).await, ["a deleted"]);
+    let others = objects.value_changes("b", Some(start.into()), Duration::ZERO).await;
+    assert!(others.expect("needs no deleted content").changes.is_empty());
     let listing = objects.list_values("", Some(all_written.into()), true, Consistency::Linearizable).await;
     assert!(listing.is_err(), "{listing:?}");
 
     edit(client, "undelete/a", json!([1, 3]));
     assert_eq!(run_json(&http, "value get a --version 1").await["version"], 1);
     assert_eq!(objects.read(object).await.expect("is back").bytes(A::VALUE), Some(&br#"{"n":3}"#[..]));
+    assert_eq!(found(&http).await, ["a"]);
+    assert_eq!(watched(&http, all_written).await, ["a deleted", r#"a {"n":3}"#]);
+    let undeleted = revision(&http).await;
     edit(client, "destroy/a", json!([2, 3]));
     edit(client, "undelete/a", json!([2, 3]));
     assert_eq!(client.get("secret/data/a?version=2").expect(404)["data"]["metadata"]["destroyed"], true);
-    assert_eq!(watched(&http, start).await, ["a deleted", "a deleted"]);
+    assert_eq!(watched(&http, all_written).await, [TOO_OLD]);
+    assert_eq!(watched(&http, undeleted).await, ["a deleted"]);
 
     // The partition keeps a secret for its operators, without what was destroyed.
     client.delete("secret/metadata/a").expect(204);
@@ -199,7 +211,7 @@ async fn deleted_expired_and_destroyed_versions_leave_every_interface() {
     let before = revision(&http).await;
     assert_ne!(put(client, "a", number_of(2))["deletion_time"], "");
     eventually(async || match watched(&http, before).await {
-        changes if changes == ["a deleted"] => Ok(()),
+        changes if changes == [TOO_OLD] => Ok(()),
         changes => Err(format!("{changes:?}")),
     })
     .await;
@@ -312,6 +324,13 @@ async fn writers_at_all_members_lose_nothing_and_the_last_member_still_reads() {
     );
     assert_eq!(last.get("secret/data/counter").data()["data"]["n"], 3 * ROUNDS);
 
+    put(last, "brief", number_of(1));
+    let rows = keys::list(&http.members[2].socket).await;
+    let [brief, counter] = ["brief", "counter"]
+        .map(|name| rows.iter().find(|row| keys::label(row) == name).expect("is listed").object);
+    last.post("secret/metadata/brief", json!({ "delete_version_after": "2s" })).expect(204);
+    put(last, "brief", number_of(2));
+    http.wait_applied().await;
     (0..2).for_each(|at| http.kill(at));
     for (reply, status) in [
         (last.get("secret/data/counter"), 200),
@@ -320,6 +339,14 @@ async fn writers_at_all_members_lose_nothing_and_the_last_member_still_reads() {
     ] {
         assert!(reply.expect(status)["warnings"][0].as_str().is_some_and(|text| text.contains("no quorum")));
     }
+    // No entry can hide the version that is due, and the module must not read it either.
+    let start = Clock.now();
+    while last.get("secret/data/brief").status != 404 {
+        assert!(Clock.now() < start + STEP_LIMIT);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    keys::objects(&http.members[2].socket, STEP_LIMIT).read(counter).await.expect("needs no quorum");
+    assert!(keys::objects(&http.members[2].socket, Duration::from_secs(1)).read(brief).await.is_err());
 
     for at in 0..2 {
         http.start(at).await;
