@@ -346,7 +346,7 @@ class Secrets(Sequence):
     def settings(self):
         labels = [{}, {"owner": "a"}, {"owner": "b", "team": "ä"}, {"number": 1}]
         return present(
-            max_versions=self.number([0, 1, 2, 3, 10], given=0.5),
+            max_versions=self.number([0, 1, 2, 3, 10, 11], given=0.5),
             cas_required=self.flag(given=0.2),
             delete_version_after=self.value([0, "0s", "1h", 7200, "90m", "30d"], ["soon", "-1h"], given=0.3),
             custom_metadata=self.value(labels, ["text", {"owner": ""}, {"owner": {"a": 1}}, {"owner": None}, None], given=0.4),
