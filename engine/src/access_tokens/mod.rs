@@ -209,8 +209,10 @@ impl AccessTokens {
                 if expires == token.expires {
                     return Ok(());
                 }
-                let has_quorum = self.catch_up().await;
-                self.commit_or_hold(change, has_quorum).await
+                // The group would reject the renewal of a login that it does not know yet, so both are committed together.
+                let is_held = self.held.read().login(token.accessor).is_some();
+                let may_commit = !is_held && self.catch_up().await;
+                self.commit_or_hold(change, may_commit).await
             };
             self.recorded("token renew", &token, renew).await?;
             Ok(ValidToken { token: AccessToken { expires, ..token }, now })
@@ -381,10 +383,10 @@ impl AccessTokens {
     }
 
     /// A full disk stops the log as the loss of the quorum does, and must not stop logins either.
-    async fn commit_or_hold(&self, change: TokenChange, has_quorum: bool) -> ApiResult<()> {
+    async fn commit_or_hold(&self, change: TokenChange, may_commit: bool) -> ApiResult<()> {
         let request = ClientRequest::from(TokenRequest::Commit(change.clone()));
         self.cx.state.read(|state| Guard::of(&request).check(state))?;
-        let result = match has_quorum {
+        let result = match may_commit {
             true => self.commit(change.clone(), limits::QUORUM_WAIT + limits::ATTEMPT).await,
             false => Err(ApiError::new(FailureKind::NoQuorum, "no quorum of members is reachable")),
         };

@@ -104,6 +104,24 @@ fn last_member_logs_in_and_renews_and_the_group_learns_of_it() {
 }
 
 #[test]
+fn held_login_is_renewed_at_any_moment_while_the_quorum_returns() {
+    scenario(3, |group| {
+        bind(group, "--keys FILE --ttl 2m");
+        group.isolate(2);
+        group.advance(2 * QUORUM_WAIT);
+        let held = log_in(group, 2, ISSUER).expect("is held");
+        group.heal();
+        for _ in 0..100 {
+            assert_ne!(renew(group, 2, &held, 300), Err(FailureKind::Forbidden));
+            group.advance(Duration::from_millis(50));
+        }
+        group.wait_in_sync();
+        group.advance(SETTLED);
+        assert!(left(group, 0, &held).is_ok_and(|left| left > 120));
+    });
+}
+
+#[test]
 fn held_login_ends_with_a_revocation_that_its_member_has_missed_and_fencing_forbids_it() {
     scenario(3, |group| {
         bind(group, "--keys FILE");

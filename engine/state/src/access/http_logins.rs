@@ -99,8 +99,10 @@ impl State {
         matches!(keys, IssuerKeys::Given(_)) || self.jwt_bindings().any(|(_, it)| it.binding.keys == *keys)
     }
 
+    /// False for a suspended binding, so that making it again lets it work.
     pub(crate) fn is_bound(&self, client: &ApplicationName, role: &Name, binding: &JwtBinding) -> bool {
-        self.jwt_binding(role).is_some_and(|it| it.client == *client && it.binding == *binding)
+        self.jwt_binding(role)
+            .is_some_and(|it| it.client == *client && it.binding == *binding && !it.is_suspended)
     }
 
     fn bindings_of(&self, client: &ApplicationName) -> impl Iterator<Item = (&Name, &BoundRole)> {

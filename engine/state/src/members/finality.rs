@@ -158,7 +158,8 @@ impl State {
                     || GrantScope::widens(scope.as_ref(), self.scope_of(client, id))
             }
             ManagementChange::HttpLogin(client, HttpLoginChange::Bind(role, binding)) => {
-                self.jwt_binding(role).is_some() && !self.is_bound(client, role, binding)
+                self.jwt_binding(role).is_some_and(|it| !it.is_suspended)
+                    && !self.is_bound(client, role, binding)
             }
             ManagementChange::SetLogin { client, method } => {
                 self.access.login_method(&Principal::of_application(client)) != *method

@@ -149,6 +149,17 @@ fn restore_ends_tokens_and_suspends_bindings() {
 }
 
 #[test]
+fn same_binding_works_at_once_when_it_is_made_again_after_a_restore() {
+    let (mut state, logins) = group();
+    state.suspend_clients();
+    let before = state.last_revocation();
+    manage(&mut state, of_web(bind("web", "job"))).expect("is valid");
+    let new = login(&state, 4);
+    commit(&mut state, &[logins[2].clone(), new]);
+    assert_eq!((valid(&state), state.last_revocation()), (vec![4], before));
+}
+
+#[test]
 fn renewal_is_capped_outlives_an_older_expiry_and_ends_with_a_revocation() {
     let (mut state, logins) = group();
     commit(&mut state, &logins);
