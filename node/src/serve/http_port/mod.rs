@@ -11,7 +11,7 @@ mod socket; // lets hyper use a blocking socket
 use futures::FutureExt;
 use http_body_util::Full;
 use hyper::body::{Body, Bytes, Incoming};
-use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{CONNECTION, CONTENT_TYPE, EXPECT, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
@@ -88,7 +88,11 @@ impl HttpServer for HttpPort {
             if progress.allow_blocking_read() {
                 match progress.take_answered() {
                     Some(false) => return Poll::Ready(()),
-                    Some(true) => connection.end_request(),
+                    Some(true) => {
+                        // A large body keeps its turn until the answer is sent, which can be as large.
+                        member.end_request();
+                        connection.end_request();
+                    }
                     None => {}
                 }
                 context.waker().wake_by_ref();
@@ -110,7 +114,9 @@ struct Requests<'a> {
 impl Requests<'_> {
     async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let length = request.body().size_hint().upper().unwrap_or(u64::MAX);
-        self.progress.take_answered();
+        // A client that waits for `100 Continue` does not send a refused body.
+        let is_skippable = length <= SKIPPED_BODY_MAX_BYTES && !request.headers().contains_key(EXPECT);
+        let request = request.map(|body| self.progress.begin_request(body));
         let in_progress = self.port.in_progress.try_read();
         let is_open = in_progress.is_ok() && self.connection.begin_request();
         let mut response = if is_open {
@@ -130,8 +136,7 @@ impl Requests<'_> {
                 "nothing was done, because the member is stopping or has closed this idle connection: connect again",
             )
         };
-        self.member.end_request();
-        let may_be_unread = length > SKIPPED_BODY_MAX_BYTES && !response.status().is_success();
+        let may_be_unread = !is_skippable && !response.status().is_success();
         let stays_open = is_open && !may_be_unread && self.connection.is_kept_alive();
         if !stays_open {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

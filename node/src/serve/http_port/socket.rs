@@ -2,13 +2,19 @@
 //!
 //! hyper also tries to read while it has an answer to send, and a read that blocked then would wait for a client that waits
 //! itself. So a read is first refused. It blocks only when it is repeated after hyper has returned, with nothing else to do.
+//!
+//! hyper also reads a body before the handler asks for it. A handler that waits for the group must go on meanwhile, because
+//! it may hold a lock or a read barrier that other requests share. So that read never blocks.
 
+use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 use keyraft_core::clock::Clock;
 use keyraft_core::limits;
 use keyraft_protocol::frames::blocking::Pipe;
 use std::cell::Cell;
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -20,6 +26,8 @@ const IDLE_MAX: Duration = Duration::from_secs(300);
 /// What the socket shares with the loop that polls hyper.
 pub(super) struct Progress {
     read: Cell<Read>,
+    /// True between requests, and while a handler waits for its body.
+    awaits_client: Arc<AtomicBool>,
     /// When the request has to be complete, or the next one has to begin.
     deadline: Cell<Instant>,
     is_idle: Cell<bool>,
@@ -39,6 +47,7 @@ impl Default for Progress {
         let deadline = Cell::new(Clock.now() + limits::FRAME_TIME_MAX);
         Self {
             read: Cell::new(Read::NotWanted),
+            awaits_client: Arc::new(AtomicBool::new(true)),
             deadline,
             is_idle: Cell::new(false),
             answered: Cell::new(None),
@@ -47,14 +56,30 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// Lets the next read block if hyper waits for one. False if it waits for something else.
+    /// Lets the next read block if hyper waits for one. False if it or a handler waits for something else.
     pub fn allow_blocking_read(&self) -> bool {
-        let is_wanted = self.read.get() == Read::Refused;
+        let is_wanted = self.read.get() == Read::Refused && self.awaits_client.load(Ordering::Relaxed);
         self.read.set(if is_wanted { Read::MayBlock } else { Read::NotWanted });
         is_wanted
     }
 
+    /// Returns the body for the handler.
+    pub fn begin_request(&self, body: Incoming) -> WatchedBody {
+        self.answered.set(None);
+        self.awaits_client.store(false, Ordering::Relaxed);
+        // Its head may have been read together with the previous request.
+        self.end_idling();
+        WatchedBody { body, is_awaited: self.awaits_client.clone() }
+    }
+
+    fn end_idling(&self) {
+        if self.is_idle.replace(false) {
+            self.deadline.set(Clock.now() + limits::FRAME_TIME_MAX);
+        }
+    }
+
     pub fn set_answered(&self, stays_open: bool) {
+        self.awaits_client.store(true, Ordering::Relaxed);
         self.answered.set(Some(stays_open));
         self.deadline.set(Clock.now() + IDLE_MAX);
         self.is_idle.set(true);
@@ -66,6 +91,31 @@ impl Progress {
 
     pub fn take_answered(&self) -> Option<bool> {
         self.answered.take()
+    }
+}
+
+/// The body of a request, which tells whether its handler waits for it.
+pub(super) struct WatchedBody {
+    body: Incoming,
+    is_awaited: Arc<AtomicBool>,
+}
+
+impl Body for WatchedBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let Self { body, is_awaited } = self.get_mut();
+        let frame = Pin::new(body).poll_frame(context);
+        is_awaited.store(frame.is_pending(), Ordering::Relaxed);
+        frame
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 }
 
@@ -95,9 +145,7 @@ impl AsyncRead for Socket<'_> {
             }
         };
         buffer.advance(count);
-        if progress.is_idle.replace(false) {
-            progress.deadline.set(Clock.now() + limits::FRAME_TIME_MAX);
-        }
+        progress.end_idling();
         Poll::Ready(Ok(()))
     }
 }

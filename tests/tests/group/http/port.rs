@@ -160,6 +160,11 @@ fn check_framing(http: &HttpGroup, token: &str) {
     assert_eq!(connection.send(&request).expect("is answered").0, 200);
     assert_eq!(connection.send(&head("Content-Length: 1000000000")).expect("is answered").0, 413);
 
+    let mut connection = client.connect().expect("connects");
+    assert_eq!(connection.send(&request).expect("is answered").0, 200);
+    assert_eq!(connection.send(&expecting.replace(token, "wrong")).expect("is answered").0, 403);
+    assert!(connection.headers().contains("connection: close"), "a body that never comes is skipped");
+
     let large = |bytes| json!({ "plaintext": "A".repeat(bytes) });
     (0..10).for_each(|_| drop(client.post(ENCRYPT, large(100_000)).expect(200)));
     client.post(ENCRYPT, large(3_000_000)).assert_error(413, "more than");
@@ -259,6 +264,15 @@ async fn every_member_serves_until_the_last_one() {
         for client in &mut clients {
             client.post("transit/decrypt/orders", first.clone()).expect(if minimum == 1 { 200 } else { 400 });
         }
+    }
+
+    // A request whose body is late does not hold up the read barrier, which it shares with all others.
+    clients[0].post("secret/data/shared", json!({ "data": {} })).expect(200);
+    let unknown = format_request("POST", ENCRYPT, &format!("krt_{:064}", 0), PLAINTEXT);
+    for client in &mut clients {
+        let mut late = client.connect().expect("connects");
+        assert_eq!(late.send(unknown.trim_end_matches(PLAINTEXT)).expect("is answered").0, 403);
+        assert_eq!(client.get("secret/data/shared").expect(200).json["warnings"], Value::Null);
     }
 
     // A change goes on without its client.
