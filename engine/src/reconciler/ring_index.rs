@@ -4,7 +4,7 @@
 use crate::virtual_slot::Entry;
 use keyraft_client::objects::rings;
 use keyraft_core::domain::{
-    AttributeType, ObjectId, PartitionId, RingName, RingPart, RingRecord, RingSettings, RingVersion,
+    AttributeType, ObjectId, PartitionId, RingName, RingPart, RingRecord, RingVersion,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -36,10 +36,10 @@ impl IndexedRing {
         self.records.values().next_back().copied().unwrap_or_default()
     }
 
-    /// The settings that it would have without an object.
-    pub fn settings_without(&self, object: ObjectId) -> RingSettings {
+    /// The record that would have them without an object.
+    pub fn latest_without(&self, object: ObjectId) -> RingRecord {
         let other = self.records.iter().rfind(|((.., holder), _)| *holder != object);
-        other.map(|(_, record)| record.settings).unwrap_or_default()
+        other.map(|(_, record)| *record).unwrap_or_default()
     }
 
     pub fn newest(&self) -> Option<(ObjectId, &Entry)> {
@@ -98,7 +98,7 @@ impl RingIndex {
         self.rings.get(&(partition, name.clone()))
     }
 
-    /// See [`RingSettings::check_use`]. Any object that belongs to no ring passes.
+    /// See [`keyraft_core::domain::RingSettings::check_use`]. Any object that belongs to no ring passes.
     pub fn check_use(&self, object: ObjectId, usage: AttributeType) -> Result<(), String> {
         let check = || {
             let (partition, entry) = self.parts.get(&object)?;
@@ -132,7 +132,7 @@ mod tests {
     use crate::virtual_slot::index::EntryHasher;
     use keyraft_core::domain::{
         AttributeRecord, AttributeType as A, AttributeValue as V, EnvelopeContent, KeyAlgorithm, ObjectClass,
-        Version,
+        RingSettings, Version,
     };
 
     /// The object's id is the number of its version.

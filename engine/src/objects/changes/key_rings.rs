@@ -190,14 +190,15 @@ impl Objects {
                 let is_newest = versions.last().is_some_and(|(_, newest)| *newest == object);
                 (earlier, (usage, V::Bool(false)), is_newest.then_some("would take its place"))
             });
-            let has_settings = self.lookup.read_rings(|rings| {
-                rings
-                    .get(partition, &version.ring)
-                    .is_some_and(|ring| ring.settings_without(object) != ring.latest().settings)
+            let records = self.lookup.read_rings(|rings| {
+                rings.get(partition, &version.ring).map(|ring| (ring.latest(), ring.latest_without(object)))
             });
-            let heir = versions.iter().rfind(|(_, other)| has_settings && *other != object);
-            let hand_over =
-                heir.map(|heir| (heir, RingChange::default().attribute(), Some("would lack the settings")));
+            let (latest, left) = records.unwrap_or_default();
+            let loss = (left.settings != latest.settings).then_some("would lack the settings");
+            // With the highest revision, it would undo later changes once it is restored.
+            let needs_heir = loss.is_some() || left.revision < latest.revision;
+            let heir = versions.iter().rfind(|(_, other)| needs_heir && *other != object);
+            let hand_over = heir.map(|heir| (heir, RingChange::default().attribute(), loss));
             for step in [hand_over, disable] {
                 let Some(((other, id), change, danger)) = step else { continue };
                 match (self.change_on_behalf(permit, *id, change).await, danger) {
