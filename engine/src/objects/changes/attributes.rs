@@ -225,7 +225,7 @@ impl Objects {
             (self.cx.run_until(swap.until, released).await?, false)
         } else if let Some(change) = RingChange::of(swap.attributes) {
             may_change(&old.record, swap.attributes, permit)?;
-            let changed = Box::pin(self.with_ring_change(permit.partition(), &old.record, change));
+            let changed = Box::pin(self.with_ring_change(permit, &old.record, change));
             // A record has a few bytes, and no quota keeps a minimum from being raised.
             (key_lock::with_record(&old, self.cx.run_until(swap.until, changed).await?)?, false)
         } else {

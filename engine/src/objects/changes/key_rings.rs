@@ -13,6 +13,7 @@ use crate::objects::call::by_operator;
 use crate::objects::creation::plan::origin_of;
 use crate::objects::names::Ring;
 use crate::transport::random_bytes;
+use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_client::objects::NewObject;
@@ -123,13 +124,20 @@ impl Objects {
     /// The record of a version that takes over the changed settings of its ring. Runs at the primary.
     pub(super) async fn with_ring_change(
         &self,
-        partition: PartitionId,
+        permit: &Permit<'_>,
         old: &AttributeRecord,
         change: RingChange,
     ) -> ApiResult<AttributeRecord> {
+        let partition = permit.partition();
         let no_version = || refused("the key is no version of a key ring, so it has no such settings");
         let version = version_of(old).ok_or_else(no_version)?;
         self.quorum.wait_read_index_with_retry().await?;
+        // This version may have no protection, but the settings hold for those that have.
+        if !permit.is_operator() && !change.is_empty() && self.names.is_in_protected_ring(partition, old) {
+            let text =
+                format!("the key ring '{}' is protected, so only an operator changes its settings", version.ring);
+            return Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text));
+        }
         let ring = self.lookup.read_rings(|rings| {
             let ring = rings.get(partition, &version.ring)?;
             let (_, newest) = ring.newest()?;

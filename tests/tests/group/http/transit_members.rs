@@ -4,7 +4,7 @@ use super::transit::{MESSAGE, encoded, write};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use data_encoding::BASE64URL_NOPAD;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::commands::run_lines;
+use keyraft_tests::commands::{run_json, run_lines};
 use keyraft_tests::http::{HttpClient, HttpGroup};
 use serde_json::{Value, json};
 
@@ -138,6 +138,12 @@ async fn check_grants(http: &HttpGroup, owner: &mut HttpClient) {
         assert_eq!(status(narrow, method, path, body), if *needs == "manage" { 403 } else { 200 }, "{path}");
         assert_eq!(status(&mut http.client(1, "wrong"), method, path, body), 403, "{path}");
     }
+    let shown = run_json(http, "key-ring show old --partition shop").await;
+    let first = format!("key-ring/old/{} --partition shop", shown["versions"][0].as_str().expect("is a version"));
+    run_lines(http, &format!("key protect {first}")).await;
+    let lowered = json!({ "min_decryption_version": 1 });
+    owner.post("transit/keys/old/config", lowered).assert_error(403, "only an operator changes its settings");
+    run_lines(http, &format!("key unprotect {first}")).await;
     run_lines(http, "key protect key-ring/old --partition shop").await;
     for (_, method, path, body) in all.iter().filter(|(_, _, path, _)| path.starts_with("keys/old")) {
         assert_eq!(status(owner, method, path, body), 403, "protected: {path}");
