@@ -17,7 +17,7 @@ use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_client::objects::NewObject;
-use keyraft_client::objects::rings::hmac_key_template;
+use keyraft_client::objects::rings::{HMAC_KEY_BYTES, hmac_key_template};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, Feature, KeyAlgorithm, Name,
     ObjectId, PartitionId, RingChange, RingRecord, RingVersion, UseCounts, ring_usage,
@@ -38,7 +38,7 @@ use tracing::{debug, warn};
 /// The flags that only a token sets, or that only the security officer may.
 const NOT_INHERITED: [A; 4] = [A::LOCAL, A::NEVER_EXTRACTABLE, A::ALWAYS_SENSITIVE, A::TRUSTED];
 /// The type of a version's separate HMAC key.
-const HMAC_KEY: KeyAlgorithm = KeyAlgorithm::GenericSecret { bytes: 32 };
+const HMAC_KEY: KeyAlgorithm = KeyAlgorithm::GenericSecret { bytes: HMAC_KEY_BYTES };
 
 /// The template of a version that is like its predecessor.
 fn successor_template(predecessor: &AttributeRecord, next: &RingVersion) -> Attributes {

@@ -12,12 +12,12 @@ use crate::command::prelude::*;
 use crate::command::report::spinner;
 use keyraft_client::objects::NewObject;
 use keyraft_client::objects::rings::{
-    Listing, RingChange, RingName, RingSettings, RingSpec, RingVersion, hmac_key_template,
+    HMAC_KEY_BYTES, Listing, RingChange, RingName, RingSettings, RingSpec, RingVersion, hmac_key_template,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{AttributeType as A, Attributes, KeyAlgorithm, PartitionChange};
 use keyraft_key_file::transit::{Key, TransitKey, Version};
-use keyraft_protocol::Condition;
+use keyraft_protocol::{Condition, SecretBytes};
 use std::collections::BTreeSet;
 
 /// The versions of one request. A slow token must import them within the request's timeout.
@@ -173,7 +173,7 @@ impl<'a> Import<'a> {
                     (None, None) => None,
                 };
                 let has_same_hmac_key = match existing.hmac.zip(hmac_key.as_ref()) {
-                    Some((object, hmac_key)) => self.is_equal(object, hmac_key).await?,
+                    Some((object, hmac_key)) => self.is_equal(object, &padded(hmac_key)).await?,
                     None => None,
                 };
                 if [is_same, has_same_hmac_key].contains(&Some(false)) {
@@ -288,8 +288,18 @@ impl Addition<'_> {
     fn objects(&self, spec: &RingSpec) -> impl Iterator<Item = (NewObject, Attributes)> + use<> {
         let new = |key: &Key| NewObject::Key(key.algorithm, key.value.clone());
         let key = self.key.map(|key| (new(key), spec.template(&self.name, self.created)));
-        key.into_iter().chain(self.hmac_key.map(|key| (new(key), hmac_key_template(&self.name))))
+        key.into_iter().chain(self.hmac_key.map(|key| (new(&padded(key)), hmac_key_template(&self.name))))
     }
+}
+
+/// The same HMAC key with at least [`HMAC_KEY_BYTES`]. HMAC itself fills a key with zeros to the block of its hash, and
+/// no block is shorter, so all MACs stay the same.
+fn padded(key: &Key) -> Key {
+    let (bytes, given) = (HMAC_KEY_BYTES, &key.value.0);
+    let mut value = SecretBytes(vec![0; bytes.into()].into());
+    let Some(start) = value.0.get_mut(..given.len()) else { return key.clone() };
+    start.copy_from_slice(given);
+    Key { algorithm: KeyAlgorithm::GenericSecret { bytes }, value, public_key: None }
 }
 
 fn free_labels(batch: &[Addition<'_>]) -> Condition {

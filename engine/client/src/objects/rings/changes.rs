@@ -39,6 +39,9 @@ impl RingSpec {
     }
 }
 
+/// The length of a version's HMAC key. Some tokens refuse a key that is shorter than the hash, and no hash is longer.
+pub const HMAC_KEY_BYTES: u16 = 64;
+
 /// The attributes of a version's HMAC key, which is a generic secret.
 pub fn hmac_key_template(version: &RingVersion) -> Attributes {
     named_key(version.hmac_label(), version, A::SIGN)

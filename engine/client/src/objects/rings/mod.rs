@@ -19,7 +19,7 @@ mod listing; // the versions that a search has found (pure)
 mod search; // finds and remembers the versions
 mod uses; // encrypts and signs
 
-pub use changes::{RingSpec, hmac_key_template};
+pub use changes::{HMAC_KEY_BYTES, RingSpec, hmac_key_template};
 pub use formats::{HEADER_BYTES, Versioned, jwks, key_id, parse_header};
 pub use keyraft_core::domain::{RingChange, RingName, RingSettings, RingVersion};
 pub use listing::{Listing, Version};
