@@ -62,6 +62,7 @@ const CLIENT: Argument = OneOf(&["user", "user", "web"]);
 const LABEL: Argument = OneOf(&["a", "b", "c"]);
 const OPTION: Argument =
     OneOf(&["isolated_service=fence", "isolated_service=serve", "primary_override=true"]);
+const RING_VERB: Argument = OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "limit", "use"]);
 const NAME: Argument = OneOf(&["x", "x", "y"]);
 const PUT_IF: Argument =
     OneOf(&["always", "always", "always", "if-absent", "if-current", "if-current", "if-earlier"]);
@@ -245,6 +246,7 @@ operations! {
         3 "jwt-login" [Running] |life, s| life.log_in_by_jwt(s.machine(0));
         1 "renew-token" [Running] |life, s| life.renew_token(s.machine(0));
         2 "revoke-token" [Running, OneOf(&["one", "all", "holder"])] |life, s| life.revoke_token(s.machine(0), s.word(1));
+        4 "calm-ring" [Running, RING_VERB, Serial] |life, s| life.calm_ring_step(s.machine(0), s.word(1), s.number(2));
         1 "leave" [Member, Running] |life, s| life.leave(s.machine(0), s.machine(1));
         2 "replace-by-peers" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Disk);
     }
@@ -259,8 +261,7 @@ operations! {
     }
     Real {
         2 "leave-and-return" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Membership);
-        25 "ring" [Running, OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "limit", "use"]), Serial]
-            |life, s| life.ring_step(s.machine(0), s.word(1), s.number(2));
+        25 "ring" [Running, RING_VERB, Serial] |life, s| life.ring_step(s.machine(0), s.word(1), s.number(2));
         4 "run-locked" [Running, Partition, Serial] |life, s| life.run_locked(s, s.number(2));
         20 "mac" [Running, Key] |life, s| life.next_mac(s.machine(0), &s.place(1));
     }

@@ -190,6 +190,10 @@ fn key_ring_decrypts_exactly_with_the_versions_that_exist() {
         "ciphertexts below the minimum",
         "ciphertexts without their version",
         "keyraft key restore",
+        "keyraft key-ring create",
+        "keyraft key-ring retire",
+        "keyraft key-ring rotate",
+        "keyraft key-ring set",
         "keys got back",
     ] {
         assert!(counts.contains_key(name), "no '{name}' in {counts:?}");
