@@ -9,7 +9,7 @@ use super::state::{
 use keyraft::blocking::{Group, KeyRing};
 use keyraft::{Error, KeySpec, KeyVersion};
 use keyraft_client::objects::{ObjectClient, rings};
-use keyraft_core::domain::{Feature, PartitionId};
+use keyraft_core::domain::Feature;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::ApiError;
@@ -62,8 +62,7 @@ impl Life<'_> {
             };
         }
         let (socket, ring) = (self.site.socket(at), rings::Ring::new(NAME.parse().expect("is a name")));
-        let objects =
-            ObjectClient::new(Requests::new(&socket, self.patience(3)), 0).in_partition(PartitionId::DEFAULT);
+        let objects = ObjectClient::new(Requests::new(&socket, self.patience(3)), 0);
         let result = block_on(self.site, async {
             match encrypts {
                 true => ring.encrypt_with_header(&objects, input, ASSOCIATED_DATA).await,

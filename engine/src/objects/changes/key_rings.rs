@@ -134,8 +134,10 @@ impl Objects {
         self.quorum.wait_read_index_with_retry().await?;
         // This version may have no protection, but the settings hold for those that have.
         if !permit.is_operator() && !change.is_empty() && self.names.is_in_protected_ring(partition, old) {
-            let text =
-                format!("the key ring '{}' is protected, so only an operator changes its settings", version.ring);
+            let text = format!(
+                "the key ring '{}' is protected, so only an operator changes its settings",
+                version.ring
+            );
             return Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text));
         }
         let ring = self.lookup.read_rings(|rings| {

@@ -296,7 +296,7 @@ impl Addition<'_> {
 /// no block is shorter, so all MACs stay the same.
 fn padded(key: &Key) -> Key {
     let (bytes, given) = (HMAC_KEY_BYTES, &key.value.0);
-    let mut value = SecretBytes(vec![0; bytes.into()].into());
+    let mut value = SecretBytes(vec![0_u8; bytes.into()].into());
     let Some(start) = value.0.get_mut(..given.len()) else { return key.clone() };
     start.copy_from_slice(given);
     Key { algorithm: KeyAlgorithm::GenericSecret { bytes }, value, public_key: None }

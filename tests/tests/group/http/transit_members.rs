@@ -139,7 +139,8 @@ async fn check_grants(http: &HttpGroup, owner: &mut HttpClient) {
         assert_eq!(status(&mut http.client(1, "wrong"), method, path, body), 403, "{path}");
     }
     let shown = run_json(http, "key-ring show old --partition shop").await;
-    let first = format!("key-ring/old/{} --partition shop", shown["versions"][0].as_str().expect("is a version"));
+    let first =
+        format!("key-ring/old/{} --partition shop", shown["versions"][0].as_str().expect("is a version"));
     run_lines(http, &format!("key protect {first}")).await;
     let lowered = json!({ "min_decryption_version": 1 });
     owner.post("transit/keys/old/config", lowered).assert_error(403, "only an operator changes its settings");
