@@ -105,24 +105,24 @@ fn mac(key: &KeyRef) -> S {
     S::Stream { key: key.clone(), kind: UseKind::Sign, mechanism: Mechanism::plain(CKM_AES_CMAC), step }
 }
 
+fn new_rings(setup: &Setup) -> [ObjectId; 2] {
+    [Replicated, Protected].map(|keep| {
+        let id = format!("key-ring/r{}", setup.change().request.sequence);
+        let mut template = template(keep, &[], &[(CKA_VALUE_LEN, 32)]);
+        template.insert(A::LABEL, V::Bytes(format!("{id}/v1-{:016x}", 0).into()));
+        template.insert(A::ID, V::Bytes(id.into()));
+        handle(
+            &setup.create(keep, C::Generate { mechanism: Mechanism::plain(CKM_AES_KEY_GEN), template })[0]
+                .key,
+        )
+    })
+}
+
 impl Keys {
     pub fn create(setup: &Setup) -> Self {
         let one = |keep, flags: &[u64]| setup.create(keep, aes(keep, flags)).remove(0).key;
         let usages = [CKA_ENCRYPT, CKA_DECRYPT, CKA_SIGN, CKA_EXTRACTABLE];
         let (aes, wrapping) = (one(Replicated, &usages), one(Replicated, &[CKA_WRAP, CKA_UNWRAP]));
-        let ring = |keep, name: &str| {
-            let id = format!("key-ring/{name}-{}", handle(&aes));
-            let mut template = template(keep, &[], &[(CKA_VALUE_LEN, 32)]);
-            template.extend([
-                (A::LABEL, V::Bytes(format!("{id}/v1-{:016x}", 0).into())),
-                (A::ID, V::Bytes(id.into())),
-            ]);
-            handle(
-                &setup.create(keep, C::Generate { mechanism: Mechanism::plain(CKM_AES_KEY_GEN), template })
-                    [0]
-                .key,
-            )
-        };
         let ec = setup.create(Replicated, ec_pair(Replicated));
         let public = template(Replicated, &[CKA_ENCAPSULATE], &[(CKA_PARAMETER_SET, CKP_ML_KEM_768)]);
         let private = template(Replicated, &[CKA_DECAPSULATE], &[]);
@@ -137,7 +137,7 @@ impl Keys {
             kem: [0, 1].map(|half| kem[half].key.clone()),
             session: one(Session, &usages),
             protected: handle(&one(Protected, &[])),
-            rings: [ring(Replicated, "plain"), ring(Protected, "protected")],
+            rings: new_rings(setup),
             spare: [handle(&aes), handle(&wrapping), handle(&aes)],
             wrapped: wrapped.0.to_vec(),
             aes,
@@ -149,6 +149,7 @@ impl Keys {
     pub fn with_new_spares(&self, setup: &Setup) -> Self {
         Self {
             spare: [(); 3].map(|()| handle(&setup.create(Replicated, aes(Replicated, &[]))[0].key)),
+            rings: new_rings(setup),
             ..self.clone()
         }
     }
