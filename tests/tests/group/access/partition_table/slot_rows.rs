@@ -107,7 +107,7 @@ fn mac(key: &KeyRef) -> S {
 
 fn new_rings(setup: &Setup) -> [ObjectId; 2] {
     [Replicated, Protected].map(|keep| {
-        let id = format!("key-ring/r{}", setup.change().request.sequence);
+        let id = format!("key-ring/r{}", setup.change().request.client.nonce);
         let mut template = template(keep, &[], &[(CKA_VALUE_LEN, 32)]);
         template.insert(A::LABEL, V::Bytes(format!("{id}/v1-{:016x}", 0).into()));
         template.insert(A::ID, V::Bytes(id.into()));
