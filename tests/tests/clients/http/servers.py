@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
 MANUAL = Path(__file__).resolve().parents[4] / "docs"
 STEP_SECONDS = 60
-ISSUER = "https://kubernetes.default.svc.cluster.local"
+ISSUER = "https://issuer.example.com"
 AUDIENCE = "keyraft"
 SUBJECT = "system:serviceaccount:shop:web"
 

@@ -272,7 +272,7 @@ async fn every_member_serves_until_the_last_one() {
     for client in &mut clients {
         let mut late = client.connect().expect("connects");
         assert_eq!(late.send(unknown.trim_end_matches(PLAINTEXT)).expect("is answered").0, 403);
-        assert_eq!(client.get("secret/data/shared").expect(200).json["warnings"], Value::Null);
+        assert_eq!(client.get("secret/data/shared").expect(200)["warnings"], Value::Null);
     }
 
     // A change goes on without its client.
