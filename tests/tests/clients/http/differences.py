@@ -3,14 +3,15 @@
 import copy
 import json
 import re
+from dataclasses import replace
 
-from sequences import INCREMENTS, LONG_NUMBER
+from sequences import INCREMENTS, LONG_NUMBER, MERGE_PATCH
 from servers import MANUAL
 
 # (row, keyraft's status, whether it applies to a request and to OpenBao's description of its key).
 # OpenBao does not get such a request, so that both sides keep the same state.
 REFUSALS = []
-# (row, a function that returns the body that means to OpenBao what the request means to keyraft).
+# (row, a function that returns the request that means to OpenBao what the drawn one means to keyraft).
 TRANSLATIONS = []
 # (row, a function that takes the difference out of the answers of OpenBao and of keyraft).
 ADJUSTMENTS = []
@@ -49,9 +50,13 @@ def names_a_reason(answer):
     return any(answer.body.get("errors", [])) or all(item.get("error") for item in data_of(answer).get("batch_results", [{}]))
 
 
-def replace(answer, name, value):
+def set_field(answer, name, value):
     if name in data_of(answer):
         answer.body["data"][name] = value
+
+
+def without(request, names):
+    return replace(request, body={name: value for name, value in request.body.items() if name not in names}) if names else request
 
 
 def number(value):
@@ -67,10 +72,27 @@ def description_of_a_mount(request, openbao, keyraft):
 
 
 @translation("null")
-def null_setting(request, reference):
-    if request.route == "transit/keys/config":
-        return {name: value for name, value in request.fields.items() if value is not None}
-    return request.body
+def null_setting(request, key, reference):
+    names = {"transit/keys/config": request.fields, "transit/random": ["bytes"], "transit/datakey": ["bits"]}
+    nulls = [name for name in names.get(request.route, []) if request.fields.get(name, 0) is None]
+    return without(request, nulls)
+
+
+@translation("refused settings")
+def minimum_below_the_trimmed_versions(request, key, reference):
+    if key and request.route == "transit/keys/config":
+        minimums = [number(request.fields.get(name)) for name in ("min_decryption_version", "min_encryption_version")]
+        if any(minimum is not None and minimum < key["min_available_version"] for minimum in minimums):
+            return without(request, request.fields.keys() & {"auto_rotate_period", "deletion_allowed"})
+    return request
+
+
+@refusal("hashes", 400)
+def ed25519_without_a_hash(request, key):
+    fields = request.fields
+    is_none = request.path.endswith("/none") or "none" in (fields.get("hash_algorithm"), fields.get("algorithm"))
+    is_raw = fields.get("prehashed") in (True, "true") and fields.get("signature_algorithm") == "pkcs1v15"
+    return key and key["type"] == "ed25519" and request.route in ("transit/sign", "transit/verify") and is_none and not is_raw
 
 
 @adjustment("batches")
@@ -99,6 +121,11 @@ def chacha20(request, key):
     return is_write(request, "transit/keys") and request.fields.get("type") == "chacha20-poly1305"
 
 
+@refusal("key types", 200)
+def rsa_rewrapping_in_a_batch(request, key):
+    return key and key["type"].startswith("rsa") and is_write(request, "transit/rewrap") and request.fields.get("batch_input")
+
+
 @refusal("key types", 400)
 def rsa_encryption(request, key):
     routes = ("transit/encrypt", "transit/decrypt", "transit/rewrap", "transit/datakey")
@@ -108,8 +135,8 @@ def rsa_encryption(request, key):
 @adjustment("key types")
 def rsa_description(request, openbao, keyraft):
     if data_of(openbao).get("type", "").startswith("rsa"):
-        replace(openbao, "supports_encryption", False)
-        replace(openbao, "supports_decryption", False)
+        set_field(openbao, "supports_encryption", False)
+        set_field(openbao, "supports_decryption", False)
 
 
 @refusal("derived keys", 400)
@@ -119,7 +146,7 @@ def derived_key(request, key):
 
 @adjustment("derived keys")
 def derivation_in_the_description(request, openbao, keyraft):
-    replace(openbao, "supports_derivation", False)
+    set_field(openbao, "supports_derivation", False)
 
 
 @refusal("export", 400)
@@ -132,10 +159,12 @@ def creation_by_encrypting(request, key):
     return is_write(request, "transit/encrypt") and key is None
 
 
-@adjustment("trimming")
-def nothing_was_trimmed(request, openbao, keyraft):
-    if data_of(openbao).get("min_available_version") == 1:
-        replace(openbao, "min_available_version", 0)
+@translation("trimming")
+def trimming_of_nothing(request, key, reference):
+    is_permitted = key and key["min_encryption_version"] and not key["min_available_version"]
+    if is_permitted and request.route == "transit/keys/trim" and number(request.fields.get("min_available_version")) == 1:
+        return replace(without(request, ["min_available_version"]), path=f"transit/keys/{request.key}/config")
+    return request
 
 
 @refusal("versions of secrets", 400)
@@ -145,7 +174,8 @@ def many_versions(request, key):
 
 @refusal("contents of secrets", 400)
 def null_content(request, key):
-    return is_write(request, "secret/data") and request.fields.get("data", {}) is None
+    is_patch = request.method == "PATCH" and request.headers == MERGE_PATCH
+    return request.route == "secret/data" and (is_patch or is_write(request, "secret/data")) and request.fields.get("data", {}) is None
 
 
 @adjustment("contents of secrets")
@@ -154,14 +184,20 @@ def rounded_numbers(request, openbao, keyraft):
         openbao.body = json.loads(json.dumps(openbao.body).replace(str(int(float(LONG_NUMBER))), str(LONG_NUMBER)))
 
 
+@adjustment("contents of secrets")
+def null_in_a_list_of_a_patch(request, openbao, keyraft):
+    if request.route == "secret/data" and keyraft.status == 200:
+        openbao.body = json.loads(json.dumps(openbao.body).replace("[1, null, {}]", '[1, null, {"a": null}]'))
+
+
 @translation("metadata")
-def patch_of_metadata(request, reference):
+def patch_of_metadata(request, key, reference):
     if (request.method, request.route) != ("PATCH", "secret/metadata"):
-        return request.body
+        return request
     labels = request.fields.get("custom_metadata", {})
     if isinstance(labels, dict):
         labels = {name: str(value) if isinstance(value, int) else value for name, value in labels.items()}
-    return request.fields | {"custom_metadata": labels}
+    return replace(request, body=request.fields | {"custom_metadata": labels})
 
 
 @adjustment("metadata")
@@ -187,13 +223,13 @@ def identity(request, openbao, keyraft):
 
 
 @translation("tokens")
-def shorter_renewal(request, reference):
+def shorter_renewal(request, key, reference):
     if request.route == "auth/token/renew-self":
         token = reference.server.send("GET", "auth/token/lookup-self", None, reference.headers(request))
         asked = INCREMENTS.get(request.fields.get("increment", 0))
         if token.status == 200 and asked and asked < token.data["ttl"] - 60:
-            return request.body | {"increment": token.data["ttl"]}
-    return request.body
+            return replace(request, body=request.body | {"increment": token.data["ttl"]})
+    return request
 
 
 def token_fields(request, answer):

@@ -9,7 +9,7 @@ import copy
 import json
 import os
 import sys
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from urllib.parse import quote
 
 import differences
@@ -105,7 +105,7 @@ class Comparison:
                 return Mismatch(request, (row, request.route, actual.status), f"the manual: {status} ({row})\nkeyraft: {actual}")
         translated = request
         for row, translate in differences.TRANSLATIONS:
-            before, translated = translated, replace(translated, body=translate(translated, reference))
+            before, translated = translated, translate(translated, key, reference)
             self.used_rows[row] += before != translated
         expected = reference.send(translated)
         text = "\n".join(f"{name}: {it.status} {json.dumps(it.body)}" for name, it in (("OpenBao", expected), ("keyraft", actual)))

@@ -403,6 +403,32 @@ class Tokens(Sequence):
         return self.draw({self.log_in: 1.5, self.look_up: 3, self.renew: 3, self.revoke: 0.7, self.use: 3}, 25)
 
 
+class Rare(Sequence):
+    """The intended differences that drawn requests seldom reach."""
+
+    def sequence(self):
+        for method, path, body in [
+            ("PUT", "transit/keys/k", {"type": "ed25519"}),
+            ("PUT", "transit/sign/k/none", {"input": "YQ=="}),
+            ("PUT", "transit/keys/k/rotate", None),
+            ("PUT", "transit/keys/k/config", {"min_decryption_version": 2, "min_encryption_version": 2}),
+            ("PUT", "transit/keys/k/trim", {"min_available_version": 1}),
+            ("PUT", "transit/keys/k/trim", {"min_available_version": 2}),
+            ("PUT", "transit/keys/k/config", {"min_decryption_version": 1, "auto_rotate_period": "30d"}),
+            ("GET", "transit/keys/k", None),
+            ("PUT", "secret/metadata/a", {"max_versions": 11}),
+            ("GET", "transit/export/encryption-key/k", None),
+        ]:
+            self.add(method, path, body)
+        self.add("GET", "secret/data/b/../a")
+        self.add("GET", "secret/data/a", None, {"X-Vault-Wrap-TTL": "1m"})
+        self.add("GET", "secret/data/a", None, {"X-Vault-Namespace": "nobody"})
+        self.add("GET", "sys/internal/ui/mounts/secret/a")
+        return self.requests
+
+
 def draw(seed, members):
+    if seed == 0:
+        return Rare(seed, members).sequence()
     kinds = [Transit, Secrets, Transit, Secrets, Transit, Transit, Secrets, Tokens]
     return kinds[seed % len(kinds)](seed, members).sequence()

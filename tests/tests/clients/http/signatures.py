@@ -32,7 +32,12 @@ def verify(description, text, data, options):
     if description["type"] == "ed25519":
         return ed25519.Ed25519PublicKey.from_public_bytes(base64.b64decode(public, validate=True)).verify(signature, data)
     key = serialization.load_pem_public_key(public.encode())
-    digest = HASHES[options.get("hash_algorithm") or options.get("algorithm") or "sha2-256"]()
+    hash_name = options.get("hash_algorithm") or options.get("algorithm") or "sha2-256"
+    if hash_name == "none" and not isinstance(key, ec.EllipticCurvePublicKey):
+        assert key.recover_data_from_signature(signature, padding.PKCS1v15(), None) == data
+        return None
+    # Without a hash, the drawn input has the length of SHA-256.
+    digest = HASHES["sha2-256" if hash_name == "none" else hash_name]()
     algorithm = utils.Prehashed(digest) if options.get("prehashed") in (True, "true") else digest
     if isinstance(key, ec.EllipticCurvePublicKey):
         if is_jws:
