@@ -7,8 +7,8 @@ use keyraft_node::exit::Exit;
 
 /// Actions that only one noun has. A synonym of a documented verb does not belong here.
 const OWN_VERBS: &str = "accept activate adopt authority check config copy csr decapsulate decrypt encapsulate encrypt \
-    example export find forget grant history import lock move protect purge push quota readmit refresh release renew restrict resume revoke rewrap rotate \
-    seal sign split standby suspend txn unprotect verify";
+    example export find forget grant history import jwks lock move protect purge push quota readmit refresh release renew restrict resume \
+    revoke rewrap rotate seal sign split standby suspend txn unprotect verify";
 
 fn visible(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|below| !below.is_hide_set())

@@ -293,7 +293,7 @@ async fn scopes_protection_and_rules_guard_every_edit() {
 async fn writers_at_all_members_lose_nothing_and_the_last_member_still_reads() {
     const ROUNDS: u64 = 8;
     let mut http = HttpGroup::form(&[Embedded; 3]).await;
-    let token = http.add_client("app").await;
+    let token = http.add_client_with("app", OFFICER).await;
     let mut clients = [0, 1, 2].map(|at| http.client(at, &token));
     put(&mut clients[0], "fields", json!({}));
     put(&mut clients[0], "counter", json!({ "n": 0 }));
