@@ -36,6 +36,8 @@ fn restart_and_compare(group: &mut Group, member: usize, keys: &[ObjectId]) {
 /// Sends a request through a follower, and kills the primary at a failpoint. Returns that member, the answer, and
 /// the answer to a repetition.
 fn kill_primary_at(group: &mut Group, point: &str, request: ClientRequest) -> (usize, [Answer; 2]) {
+    // After a member has returned, the leadership may just be passing to a better candidate.
+    group.wait_until(|group| group.primary(0).is_some());
     let primary = group.primary(0).expect("is known");
     group.hold_at(point);
     let call = group.spawn(group.socket((primary + 1) % 3).call(request.clone()));
