@@ -83,7 +83,8 @@ impl Life<'_> {
 
     pub fn log_in_by_jwt(&mut self, at: usize) -> Checked {
         let begun = self.site.now();
-        let log_in = |port: HttpPort| async move { port.log_in_by_jwt("api", &ISSUER.jwt("job")).await };
+        let log_in =
+            |port: HttpPort| async move { port.tokens.log_in_by_jwt("api", &ISSUER.jwt("job")).await };
         if let Some(Ok((text, valid))) = at_http_port(self.site, at, log_in) {
             self.count(if self.confirmed.contains_key(&at) {
                 "logins by JWT"
@@ -100,7 +101,8 @@ impl Life<'_> {
     pub fn renew_token(&mut self, at: usize) -> Checked {
         let Some(Token { text, expiry, .. }) = self.tokens.last().cloned() else { return Ok(()) };
         let (begun, hour) = (self.site.now(), Duration::from_secs(3600));
-        let renew = move |port: HttpPort| async move { port.renew(&text, Some(hour.as_secs()), None).await };
+        let renew =
+            move |port: HttpPort| async move { port.tokens.renew(&text, Some(hour.as_secs()), None).await };
         let is_renewed = at_http_port(self.site, at, renew).is_some_and(|result| result.is_ok());
         let (is_committed, now) = (is_renewed && self.is_calm(at), self.site.now());
         if let Some(token) = self.tokens.last_mut().filter(|_| begun < expiry.1 + MARGIN) {
@@ -120,7 +122,7 @@ impl Life<'_> {
             "one" => self.command(at, &format!("client revoke-token api {accessor}")).is_ok(),
             // The holder is not told whether its revocation is final.
             _ => {
-                let revoke = move |port: HttpPort| async move { port.revoke(&text).await };
+                let revoke = move |port: HttpPort| async move { port.tokens.revoke(&text).await };
                 at_http_port(self.site, at, revoke).is_some_and(|result| result.is_ok())
                     && self.is_calm(at)
                     && self.running().iter().all(|machine| self.confirmed.contains_key(machine))
@@ -155,7 +157,7 @@ impl Life<'_> {
             let is_due =
                 is_certain && now + MARGIN < expiry.0 && self.is_ok && self.confirmed.contains_key(&at);
             let accepts = move |port: HttpPort| async move {
-                port.known(&text).is_some() || is_due && port.authenticate(&text).await.is_ok()
+                port.tokens.known(&text).is_some() || is_due && port.tokens.authenticate(&text).await.is_ok()
             };
             match at_http_port(self.site, at, accepts) {
                 Some(true) if has_ended => {

@@ -4,7 +4,7 @@ use super::model::{Outcome, Version, Versions};
 use super::operator::{Backup, Check, Checked, Life, NEW_TOKEN};
 use super::recovery_keys::{self, KeyNames, key_option, of_group};
 use super::site::{Action, MACHINES};
-use super::state::{Change, Key, Permissions, Place, predictable};
+use super::state::{Change, Key, Permissions, Place, SERVICE, predictable};
 use super::view::content_of;
 use keyraft_core::domain::{AttributeType as A, Feature, ObjectClass, ObjectDifference, ObjectId};
 use keyraft_protocol::SecretBytes;
@@ -39,6 +39,10 @@ fn list(path: &Path) -> Result<Listing, Box<dyn Error>> {
     backup.for_each_object(|object| {
         let label = predictable(object.content.record.label());
         let place = Place { partition: object.partition.to_string(), label };
+        // Only a restore of the whole group shows these.
+        if place.partition == SERVICE {
+            return;
+        }
         if object.content.record.class == ObjectClass::Data {
             let content = content_of(&SecretBytes(object.content.record.bytes(A::VALUE).to_vec().into()));
             return contents.extend((!object.deleted && !object.expires).then_some((place, content)));

@@ -4,7 +4,7 @@ use super::model::Outcome;
 use super::operator::{Check, Checked, Life};
 use super::revocations::is_made_but_not_final;
 use super::site::block_on;
-use super::state::{Change, Client, Key, Permissions, Place, SCOPES, State};
+use super::state::{Change, Client, Key, Permissions, Place, State};
 use super::step::Step;
 use super::view::{Values, pin};
 use crate::observations::{BLOCK, encrypt};
@@ -150,15 +150,6 @@ impl Life<'_> {
         }
         let line = format!("client {command} {name} --partition {partition}");
         self.change(at, &line, &Change::SetRole(partition.into(), client, role))
-    }
-
-    /// Below its feature level, the group refuses a scope.
-    pub fn set_scope(&mut self, at: usize, partition: &str, scope: usize) -> Checked {
-        if !self.confirmed.get(&at).is_some_and(|view| view.status.supports(Feature::Scopes)) {
-            return Ok(());
-        }
-        let line = format!("client grant web --partition {partition} --role user --allow {}", SCOPES[scope]);
-        self.change(at, &line, &Change::SetScope(partition.into(), scope))
     }
 
     pub fn set_pin(&mut self, at: usize, partition: &str, number: u32) -> Checked {

@@ -86,9 +86,8 @@ pub const COMMANDS: &[(Coverage, &[&str])] = &[
     (USES, &["key csr", "kms-plugin"]),
     (READS, &["key-ring show", "key-ring list", "key-ring jwks", "recovery-key list"]),
     (USES, &["key-ring encrypt", "key-ring decrypt", "key-ring rewrap", "key-ring sign", "key-ring verify"]),
-    (Missing("it deletes several keys one by one, as 'key-ring retire' does with one"), &["key-ring delete"]),
     (NO_GROUP, &["copy-module"]),
-    (Drawn, &["key-ring create", "key-ring retire", "key-ring rotate", "key-ring set"]),
+    (Drawn, &["key-ring create", "key-ring delete", "key-ring retire", "key-ring rotate", "key-ring set"]),
     (DrawnIfReal, &["value lock"]),
     (ROUTES, &["member standby", "member activate", "member readmit", "member forget"]),
     (

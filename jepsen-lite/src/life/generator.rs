@@ -13,6 +13,9 @@ const CHANGE: &str = "change";
 const ALL: &str = "m0,m1,m2,m3";
 /// Draws that may find nothing to name, before the life just waits.
 const TRIES: usize = 50;
+/// What a scope needs to have an effect.
+const SERVICES: [&str; 4] =
+    ["add-client m0", "set-pin m0 default", "calm-ring m0 rotate", "scope m0 default"];
 
 /// Sequences that single draws would rarely give. Missing arguments are drawn when the step is due. `SET` stands for
 /// the same machines each time, and `SERIAL` for the same new number.
@@ -65,6 +68,7 @@ pub struct Generator {
     planned: VecDeque<String>,
     serial: u32,
     has_rules: bool,
+    has_services: bool,
     restores_peers: bool,
 }
 
@@ -76,7 +80,7 @@ impl Generator {
         topics.dedup();
         topics.retain(|topic| match topic {
             Topic::Keys => true,
-            Topic::Values | Topic::Declared | Topic::Approvals | Topic::Real => false,
+            Topic::Values | Topic::Declared | Topic::Approvals | Topic::Transit | Topic::Real => false,
             Topic::SimulatedFaults if !is_simulated => false,
             Topic::Locking => rng.below(3) == 0,
             _ => !is_simulated || rng.below(3) > 0,
@@ -98,9 +102,12 @@ impl Generator {
         planned.extend(topics.contains(&Topic::Backups).then(|| "backup".into()));
         let has_rules = is_simulated && seed % 3 == 2;
         planned.extend(has_rules.then(|| format!("rule m0 {} set", ["group", DEFAULT][seed as usize % 2])));
+        // The other seeds keep their lives, on one of which the test of a deliberate defect relies.
+        let has_services = is_simulated && seed % 5 < 2;
+        planned.extend(SERVICES.iter().filter(|_| has_services).map(|line| line.to_string()));
         let (value_rng, restores_peers) =
             (Rng::new(seed.rotate_left(32) ^ 1), is_simulated && seed.is_multiple_of(2));
-        Self { has_rules, restores_peers, rng, value_rng, topics, planned, serial: 0 }
+        Self { has_rules, has_services, restores_peers, rng, value_rng, topics, planned, serial: 0 }
     }
 
     pub fn next(&mut self, life: &Life<'_>) -> Step {
@@ -127,9 +134,11 @@ impl Generator {
             planned: VecDeque::new(),
             serial: self.serial,
             has_rules: self.has_rules,
+            has_services: self.has_services,
             restores_peers: false,
         };
         own.topics.extend(self.has_rules.then_some(Topic::Approvals));
+        own.topics.extend(self.has_services.then_some(Topic::Transit));
         let line = (0..TRIES).find_map(|_| {
             let name = own.draw_operation(|_| true);
             own.complete(&name, life)
@@ -139,7 +148,7 @@ impl Generator {
     }
 
     /// Lets every watch catch up with a last put, because a change between two steps about one watch is rarely drawn.
-    /// Then reads the earlier contents, which no check shows.
+    /// Then reads the earlier contents, which no check shows, and lets the service in again if a restore has suspended it.
     pub fn last_reads(&self, life: &Life<'_>) -> Vec<Step> {
         let Some(at) = life.confirmed.keys().next() else { return Vec::new() };
         let lines = life.watches.keys().zip(self.serial + 1..).flat_map(|(partition, serial)| {
@@ -148,7 +157,8 @@ impl Generator {
         let values = life.model.state().into_iter().flat_map(|state| state.contents.keys());
         let histories = values.filter(|place| ["x", "y"].contains(&place.label.as_str()));
         let histories = histories.map(|place| format!("history m{at} {} {}", place.partition, place.label));
-        lines.chain(histories).map(|line| line.parse().expect("is a step")).collect()
+        let service = life.made.first().map(|_| format!("transit m{at} aes use 0"));
+        lines.chain(histories).chain(service).map(|line| line.parse().expect("is a step")).collect()
     }
 
     fn pick<T>(&mut self, all: impl IntoIterator<Item = T>) -> Option<T> {

@@ -42,6 +42,8 @@ mod macs; // a MAC in parts, with real members only
 mod peers; // new groups, and members that leave or are replaced with a join secret
 mod repair; // does what docs/how-to/recover.md says
 mod ring; // a key ring of the library, with real members only
+mod scopes; // the scope of the application's grant
+mod transit; // key rings at the HTTP port, only in the simulation
 mod values; // puts, deletes, reads and watches of values
 
 mod transactions; // transactions, lifetimes, earlier contents, leases and locks of values

@@ -30,6 +30,8 @@ pub enum Topic {
     Declared,
     /// The same in each third simulated life.
     Approvals,
+    /// The same in two of five simulated lives, which also begin with a scope.
+    Transit,
     /// The same, but only with real members, because the library blocks on real sockets, simulated tokens take no parts,
     /// and `value lock` starts a process.
     Real,
@@ -63,6 +65,8 @@ const LABEL: Argument = OneOf(&["a", "b", "c"]);
 const OPTION: Argument =
     OneOf(&["isolated_service=fence", "isolated_service=serve", "primary_override=true"]);
 const RING_VERB: Argument = OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "limit", "use"]);
+const TRANSIT_VERB: Argument =
+    OneOf(&["rotate", "rotate", "rotate", "import", "schedule", "limit", "retire", "delete", "use"]);
 const NAME: Argument = OneOf(&["x", "x", "y"]);
 const PUT_IF: Argument =
     OneOf(&["always", "always", "always", "if-absent", "if-current", "if-current", "if-earlier"]);
@@ -258,6 +262,10 @@ operations! {
         4 "restrict" [Running, Key] |life, s| life.restrict_key(s);
         20 "run-later" [Running, OneOf(&["approve", "approve", "cancel"])]
             |life, s| life.run_later(s.machine(0), s.word(1) == "approve");
+    }
+    Transit {
+        50 "transit" [Running, OneOf(&["aes", "ed25519"]), TRANSIT_VERB, Serial]
+            |life, s| life.transit_step(s.machine(0), s.word(1), s.word(2), s.number(3));
     }
     Real {
         2 "leave-and-return" [Member, Serial] |life, s| life.rejoin(s.machine(0), s.number(1), Loss::Membership);

@@ -5,7 +5,7 @@ use super::coverage;
 use super::model::{Disk, Model, Versions};
 use super::recovery_keys::{self, KeyNames};
 use super::site::{Action, MACHINES, Site, block_on};
-use super::state::{Key, Place};
+use super::state::{Key, Place, State};
 use super::step::Step;
 use super::view::{Values, View};
 use derive_more::Display;
@@ -20,7 +20,7 @@ use keyraft_node::member_client::Requests;
 use keyraft_protocol::{GroupStatus, typed};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::time::Duration;
@@ -126,6 +126,10 @@ pub struct Life<'a> {
     /// The last access tokens.
     pub tokens: Vec<super::access_tokens::Token>,
     pub ring: Ring,
+    /// The last ciphertexts, signatures and HMACs of the service's rings.
+    pub made: Vec<super::transit::Made>,
+    /// The partitions in which a step has tried to give the application a scope.
+    pub scoped: BTreeSet<String>,
     pub mac: Option<OpenMac>,
     pub approvals: Approvals,
     files: u32,
@@ -193,8 +197,19 @@ pub struct Watch {
     pub is_foreign: bool,
     /// True once the user may have been granted the partition anew, and so must not see the changes up to then.
     pub precedes_grant: bool,
-    /// True if a version of the secret may have been deleted or destroyed since it has caught up.
-    pub precedes_withdrawal: bool,
+    pub secret: WatchedSecret,
+}
+
+/// What may have happened to the secret since a watch has caught up. Each follows the one before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum WatchedSecret {
+    Unchanged,
+    /// It is no longer as the watch knows it.
+    Changed,
+    /// A put or an undelete has given it a content, which the watch has to receive.
+    Needed,
+    /// That version was deleted or destroyed.
+    Withdrawn,
 }
 
 #[derive(Clone)]
@@ -286,6 +301,8 @@ impl<'a> Life<'a> {
             is_application_revoked: false,
             tokens: Vec::new(),
             ring: Ring::default(),
+            made: Vec::new(),
+            scoped: BTreeSet::new(),
             mac: None,
             approvals: Approvals::default(),
             files: 0,
@@ -414,6 +431,16 @@ impl<'a> Life<'a> {
 
     pub fn running(&self) -> Vec<usize> {
         (0..MACHINES).filter(|machine| self.machines[*machine].is_running).collect()
+    }
+
+    /// The states from which a running member may answer. Empty if it lacks a quorum and may have lost anything.
+    pub fn states_at(&self, machine: usize) -> Vec<State> {
+        let versions = match self.confirmed.contains_key(&machine) {
+            true => self.model.possible(),
+            false if self.is_damaged => Versions::new(),
+            false => &self.model.possible_at(machine) | &self.model.possible(),
+        };
+        versions.into_iter().map(|version| version.state).collect()
     }
 
     pub fn act(&mut self, machine: usize, action: Action<'_>) {

@@ -58,8 +58,12 @@ impl Life<'_> {
             Argument::Empty => self.machines[step.machine(at)].member.is_none(),
             _ => true,
         };
-        let impossible = if self.site.is_simulated() { Topic::Real } else { Topic::SimulatedFaults };
-        operation.topic != impossible && operation.arguments.iter().enumerate().all(fits)
+        let is_possible = match operation.topic {
+            Topic::Real => !self.site.is_simulated(),
+            Topic::SimulatedFaults | Topic::Transit => self.site.is_simulated(),
+            _ => true,
+        };
+        is_possible && operation.arguments.iter().enumerate().all(fits)
     }
 
     fn take_step(&mut self, step: &Step) -> Checked {
@@ -77,12 +81,22 @@ impl Life<'_> {
             self.site.act(*machine, Action::KillAfter(delay));
             self.is_ok = false;
         }
+        let steadiness = |life: &Self| (life.is_ok, life.machines.each_ref().map(|one| one.steady_since));
+        let before = steadiness(self);
         (operation.run)(self, step)?;
+        self.note_secrets();
         self.approvals.violation.take().map_or(Ok(()), |text| Check::Effects.fails(text))?;
         victims.into_iter().for_each(|machine| self.act(machine, Action::Kill));
         self.check()?;
         self.check_deleted_keys()?;
         self.check_tokens()?;
+        // These take many calls, so they follow only what can change their answers.
+        let concerns_all =
+            matches!(operation.topic, Topic::Access | Topic::Rotation | Topic::Locking | Topic::Transit);
+        if concerns_all || steadiness(self) != before {
+            self.check_scopes()?;
+            self.check_transit()?;
+        }
         self.check_removed_application()
     }
 }

@@ -2,11 +2,13 @@
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
+use http_body_util::{BodyExt, Full};
 use keyraft_core::domain::{ContentKey, FeatureLevel, Name};
 use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::MemberClient;
 use serde_json::Value;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of machines. Some of them have no member.
@@ -102,9 +104,30 @@ pub fn block_on<T>(site: &mut dyn Site, task: impl Future<Output = T>) -> T {
     output.expect("a site runs a task to its end")
 }
 
-/// What the HTTP port of a member calls for its logins.
-pub type HttpPort = std::sync::Arc<keyraft_engine::access_tokens::AccessTokens>;
-/// A task that does so.
+/// The HTTP port of a simulated member.
+pub struct HttpPort {
+    /// What it calls for its logins.
+    pub tokens: Arc<keyraft_engine::access_tokens::AccessTokens>,
+    /// It takes the name of a client for a token.
+    pub connection: Arc<keyraft_openbao::Connection>,
+}
+
+impl HttpPort {
+    /// The status and the body of the answer. A body that is null makes it a GET.
+    pub(super) fn request(&self, client: &str, path: &str, body: &Value) -> BoxFuture<'static, (u16, Value)> {
+        let head = if body.is_null() { hyper::Request::get(path) } else { hyper::Request::post(path) };
+        let body = Full::new(hyper::body::Bytes::from(body.to_string()));
+        let request = head.header("x-vault-token", client).body(body).expect("is a request");
+        let connection = self.connection.clone();
+        Box::pin(async move {
+            let (head, body) = connection.answer(request).await.into_parts();
+            let Ok(body) = body.collect().await;
+            (head.status.as_u16(), serde_json::from_slice(&body.to_bytes()).unwrap_or_default())
+        })
+    }
+}
+
+/// A task that uses it.
 pub type HttpTask = Box<dyn FnOnce(HttpPort) -> BoxFuture<'static, ()> + Send>;
 
 /// Makes a call as the HTTP port of a machine's member would. None if the member ends first, or is not simulated.

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const DEFAULT: &str = PartitionId::DEFAULT_NAME;
 /// The labels of the key ring's versions begin with this and a slash.
 pub const RING: &str = "key-ring/life";
+/// The client that uses the HTTP port, and its partition.
+pub const SERVICE: &str = "service";
 
 /// Each allows less than the one before it.
 pub const SCOPES: [&str; 3] = ["all", "ring:life=encrypt,decrypt", "ring:life=encrypt"];
@@ -67,6 +69,21 @@ pub struct Partition {
     pub leases: BTreeSet<u32>,
 }
 
+/// A key ring of [`SERVICE`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ServiceRing {
+    /// By its number, the step that has added each version.
+    pub versions: BTreeMap<u32, u32>,
+    /// Its lowest version that decrypts or verifies.
+    pub minimum: u32,
+}
+
+impl ServiceRing {
+    pub fn newest(&self) -> u32 {
+        self.versions.keys().copied().max().unwrap_or_default()
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct State {
     pub partitions: BTreeMap<String, Partition>,
@@ -88,6 +105,7 @@ pub struct State {
     pub is_approver_suspended: bool,
     /// The partitions with an approval rule. None is the group.
     pub rules: BTreeSet<Option<String>>,
+    pub rings: BTreeMap<String, ServiceRing>,
 }
 
 #[derive(Clone, Debug)]
@@ -162,6 +180,8 @@ pub enum Change {
     SetRole(String, Client, Option<ClientRole>),
     /// Makes the application a user with one of [`SCOPES`].
     SetScope(String, usize),
+    /// What becomes of a ring of [`SERVICE`]. None deletes it.
+    SetRing(String, Option<ServiceRing>),
     /// By [`Client::User`], who logs in with this PIN.
     AsUser {
         partition: String,
@@ -262,8 +282,8 @@ impl State {
         Self { lacks_transactions: false, ..self.without_earlier(|_| true) }
     }
 
-    /// Without what only a later call shows: the PINs, the leases, the earlier and hidden contents, and all of a deleted key or value but
-    /// its place.
+    /// Without what only a later call shows: the PINs, the leases, the earlier and hidden contents, the keys of the service's
+    /// rings, and all of a deleted key or value but its place.
     pub fn visible(&self) -> Self {
         let mut state = self.clone();
         for partition in state.partitions.values_mut() {
@@ -271,6 +291,7 @@ impl State {
             partition.leases.clear();
         }
         state.hidden.clear();
+        state.rings.values_mut().flat_map(|ring| ring.versions.values_mut()).for_each(|step| *step = 0);
         state.contents.values_mut().for_each(|content| *content = content.visible());
         state.deleted_contents.iter_mut().for_each(|(_, content)| *content = Content::default());
         state
@@ -396,6 +417,10 @@ impl State {
                 self.is_application_suspended = false;
             }
             Change::OtherClient => {}
+            Change::SetRing(name, ring) => {
+                self.rings.remove(name);
+                self.rings.extend(ring.clone().map(|ring| (name.clone(), ring)));
+            }
             Change::SuspendApprover(is_suspended) => self.is_approver_suspended = *is_suspended,
             Change::RemoveApplication => {
                 require(std::mem::take(&mut self.has_application))?;
@@ -458,6 +483,7 @@ impl State {
             .chain(self.deleted_contents.iter().map(|(place, _)| format!("deleted content {place}")))
             .chain(self.lacks_transactions.then(|| "no transactions".into()))
             .chain(partitions)
+            .chain(self.rings.iter().map(|(name, ring)| format!("{name}: {ring:?}")))
             .chain(self.rules.iter().map(|scope| format!("a rule for {scope:?}")))
             .chain(self.has_application.then(|| "the application".into()))
             .chain(self.is_application_suspended.then(|| "a suspended application".into()))

@@ -5,7 +5,7 @@ use super::model::Outcome;
 use super::operator::{Check, Checked, Lease, Life};
 use super::state::{Change, Place, State};
 use super::step::Step;
-use super::values::{Caller, shown_content};
+use super::values::{Caller, SECRET, shown_content};
 use super::view::UNKNOWN;
 use crate::op::{Call, Condition, Ending, Op};
 use crate::workload::values::send;
@@ -22,8 +22,6 @@ use std::time::Duration;
 const SHORT_LIFE: Duration = *VALUE_LIFE.start();
 /// No life lasts as long.
 const LONG_LIFE: Duration = Duration::from_secs(24 * 3600);
-/// The name of the value that is edited as OpenBao's clients do it.
-const SECRET: &str = "s";
 /// How often a step looks whether a value has expired.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -166,9 +164,6 @@ impl Life<'_> {
             ValueEdit::Put { .. } => Change::Transact(vec![write(caller.place(SECRET), Some(number))]),
             _ => Change::EditSecret(caller.place(SECRET), edit.clone()),
         };
-        if let Some(watch) = self.watches.get_mut(caller.partition) {
-            watch.precedes_withdrawal |= matches!(edit, ValueEdit::Delete(_) | ValueEdit::Destroy(_));
-        }
         self.begin_write();
         let send = async |objects: Objects<'_>| Ok(objects.edit_value(SECRET, &edit).await?.0);
         let outcome = self.predicted_call(caller, change, send)?;

@@ -1,7 +1,7 @@
 //! Puts, deletes, reads and watches of values. Each content is a number that no other put has.
 
 use super::model::Versions;
-use super::operator::{Check, Checked, Life, Watch, Write};
+use super::operator::{Check, Checked, Life, Watch, WatchedSecret, Write};
 use super::site::block_on;
 use super::state::{Change, Place, predictable};
 use super::step::Step;
@@ -18,6 +18,9 @@ use keyraft_protocol::{
 };
 use serde_json::Value;
 use std::time::Duration;
+
+/// The name of the value that is edited as OpenBao's clients do it.
+pub const SECRET: &str = "s";
 
 /// Who makes a call, and where.
 #[derive(Clone, Copy)]
@@ -307,13 +310,17 @@ impl Life<'_> {
                     });
                     return self.follow(
                         caller.partition,
-                        Watch { generation, precedes_withdrawal: false, ..watch },
+                        Watch { generation, secret: WatchedSecret::Unchanged, ..watch },
                         writes.collect(),
                         page.next.complete_up_to(),
                     );
                 }
                 (Some(Err(ValueError::TooOld(_))), Some(watch)) if watch.precedes_grant && pin.is_some() => {}
-                (Some(Err(ValueError::TooOld(_))), Some(watch)) if watch.precedes_withdrawal => {}
+                (Some(Err(ValueError::TooOld(_))), Some(watch))
+                    if watch.secret == WatchedSecret::Withdrawn =>
+                {
+                    self.count("watches that needed a deleted version");
+                }
                 (Some(Err(ValueError::TooOld(_))), Some(watch)) => {
                     if let Some(keeper) = self.keeper_of_history(&watch, caller.at) {
                         return Check::Watches.fails(format!(
@@ -349,9 +356,29 @@ impl Life<'_> {
             due: Vec::new(),
             is_foreign: false,
             precedes_grant: false,
-            precedes_withdrawal: false,
+            secret: WatchedSecret::Unchanged,
         };
         self.follow(caller.partition, watch, Vec::new(), revision)
+    }
+
+    /// Follows every step. The model says what has become of each secret, so a call that was refused excuses no watch.
+    pub fn note_secrets(&mut self) {
+        use WatchedSecret::*;
+        let possible = self.model.possible();
+        for (partition, watch) in &mut self.watches {
+            let place = Place { partition: partition.clone(), label: SECRET.into() };
+            let mut contents = possible.iter().map(|one| one.state.contents.get(&place).map(|it| it.number));
+            let known = watch.contents.get(SECRET).copied();
+            for (from, to, happens) in [
+                (Unchanged, Changed, contents.clone().any(|content| content != known)),
+                (Changed, Needed, contents.any(|content| content.is_some())),
+                (Needed, Withdrawn, possible.iter().any(|one| one.state.hidden.contains_key(&place))),
+            ] {
+                if happens && watch.secret == from {
+                    watch.secret = to;
+                }
+            }
+        }
     }
 
     /// Applies changes to a watch's copy. They must include the acknowledged writes, and lead to the model's contents.
@@ -366,6 +393,12 @@ impl Life<'_> {
             |why: &str| Check::Watches.fails(format!("the watch of {partition} gets {writes:?}, {why}"));
         if let Some(missed) = watch.due.drain(..).find(|write| !writes.contains(write)) {
             return fails(&format!("without {missed:?}"));
+        }
+        let secret = Place { partition: partition.into(), label: SECRET.into() };
+        if writes.iter().any(|(_, name, content)| name == SECRET && content.is_some())
+            && self.model.possible().iter().all(|one| one.state.hidden.contains_key(&secret))
+        {
+            return fails("with a version that was deleted or destroyed");
         }
         let is_ordered = writes.is_sorted_by(|one, next| (one.0, &one.1) < (next.0, &next.1));
         for (revision, name, content) in &writes {

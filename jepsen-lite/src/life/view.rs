@@ -2,15 +2,18 @@
 
 use super::approvers::Approvers;
 use super::contents::{Content, Lifetime};
-use super::state::{Client, Key, Partition, Permissions, Place, SCOPES, State, predictable, version_in};
+use super::state::{
+    Client, Key, Partition, Permissions, Place, SCOPES, SERVICE, ServiceRing, State, predictable, version_in,
+};
 use crate::observations::{BLOCK, encrypt};
 use aws_lc_rs::cipher::{AES_256, EncryptingKey, UnboundCipherKey};
 use cryptoki_sys::{CKR_TOKEN_NOT_PRESENT, CKR_TOKEN_WRITE_PROTECTED, CKR_USER_NOT_LOGGED_IN};
 use futures::future::try_join_all;
+use keyraft_client::objects::rings::Listing;
 use keyraft_client::objects::{ObjectClient, SendRequest};
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, ClientId, ClientRole, Expiry, Feature, MemberId, Name,
-    ObjectClass, ObjectId, PartitionId, Principal, RequestId, Resource, Revision, RuleScope,
+    ObjectClass, ObjectId, PartitionId, Principal, RequestId, Resource, Revision, RingVersion, RuleScope,
 };
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{
@@ -81,6 +84,8 @@ pub struct View {
     pub handles: BTreeMap<ObjectId, u32>,
     pub revisions: BTreeMap<Place, Revision>,
     pub machine_clients: MachineClients,
+    /// True if the client [`SERVICE`] has its partition, and is not suspended.
+    pub has_service: bool,
 }
 
 /// What a member holds in one partition.
@@ -110,7 +115,7 @@ fn is_application(who: &Principal) -> bool {
 /// Reads a member's state once it has applied every acknowledged change.
 pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiError> {
     let status = member.request(typed::status_at_read_index()).await?;
-    let (rows, clients) =
+    let (mut rows, clients) =
         futures::try_join!(member.request(typed::partitions()), member.request(typed::clients()))?;
     let has_application = clients.iter().any(|row| is_application(&Principal::of_application(&row.name)));
     let lacks_transactions = !status.supports(Feature::Transactions);
@@ -128,6 +133,15 @@ pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiErro
         state.rules = scopes
             .map(|scope| if let RuleScope::Partition(name) = scope { Some(name.to_string()) } else { None })
             .collect();
+    }
+    let (is_service, mut has_service) = (|who: &Principal| who.application_name() == Some(SERVICE), false);
+    if let Some(at) = rows.iter().position(|row| row.name.to_string() == SERVICE) {
+        let row = rows.remove(at);
+        has_service = row.grants.iter().any(|(who, _)| is_service(who))
+            && !status.suspended_clients.iter().any(is_service);
+        state.rings =
+            read_rings(ObjectClient::new(member, 0).in_partition(row.id).at(Some(status.answered_by)))
+                .await?;
     }
     let (mut handles, mut revisions) = (BTreeMap::new(), BTreeMap::new());
     let views =
@@ -151,7 +165,22 @@ pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiErro
     state.keys.sort();
     state.deleted.sort();
     state.deleted_contents.sort();
-    Ok(View { status, state, handles, revisions, machine_clients })
+    Ok(View { status, state, handles, revisions, machine_clients, has_service })
+}
+
+/// A public key or an HMAC key that outlasts its ring shows as a ring without versions.
+async fn read_rings(objects: ObjectClient<Requests<'_>>) -> Result<BTreeMap<String, ServiceRing>, ApiError> {
+    let mut parts = BTreeMap::<_, Vec<_>>::new();
+    for row in objects.list(&Attributes::new(), usize::MAX).await?.0 {
+        let (version, _) = RingVersion::named_by(&row.attributes).ok_or_else(ApiError::unexpected_answer)?;
+        parts.entry(version.ring).or_default().push(row);
+    }
+    let rings = parts.into_iter().map(|(name, rows)| {
+        let Listing { name, versions, settings, .. } = Listing::of(name, rows);
+        let versions = versions.iter().map(|version| (version.name.number, 0)).collect();
+        (name.to_string(), ServiceRing { versions, minimum: settings.min_decryption_version })
+    });
+    Ok(rings.collect())
 }
 
 async fn read_partition(

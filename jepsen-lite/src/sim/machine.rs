@@ -5,6 +5,7 @@
 use super::addresses::Segment;
 use super::application::PIN;
 use super::host::Host;
+use super::http_port;
 use super::leaks::PlaintextSearch;
 use super::network::Network;
 use super::peers::{Links, Listener, SimJoinConnector, address, moved_address, serve};
@@ -494,13 +495,16 @@ async fn run_member(
     network.present(index, &certificate);
     let listener = Listener::new(keys.try_recv().ok().flatten().expect("a running member has envelope keys"));
     tokio::spawn(serve(network, engine.handler(), listener, requests));
+    let sessions = Arc::<keyraft_openbao::Sessions>::default();
     loop {
         tokio::select! {
             fault = engine.failed() => return fault.reason,
             Some(command) = commands.recv() => match command {
                 // If Raft has stopped, the member exits by itself.
                 MemberCommand::Snapshot => drop(engine.compact().await),
-                MemberCommand::AtHttpPort(task) => drop(tokio::spawn(task(engine.service().access_tokens().clone()))),
+                MemberCommand::AtHttpPort(task) => {
+                    tokio::spawn(task(http_port::connect(engine.service(), sessions.clone())));
+                }
                 MemberCommand::ShutDown => break,
             },
         }

@@ -45,6 +45,7 @@ mod copies; // copies of running members
 pub mod entropy; // replaces random numbers and the time
 mod faults; // schedules, starts and ends faults
 mod host; // the clock, the tasks and the log of a machine
+mod http_port; // the HTTP port of a member
 mod leaks; // searches for plaintext keys
 mod life_site; // the machines of lives, scripts and scenarios
 mod machine; // the machine of a member
