@@ -101,11 +101,12 @@ class Nodes(threading.Thread):
 
     def publish_names(self):
         slices = self.api.request("GET", f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices")
+        # The name of a headless Service has the addresses of all its endpoints.
         lines = sorted(
-            f"{endpoint['addresses'][0]} {endpoint['hostname']}."
+            f"{endpoint['addresses'][0]} {endpoint['hostname'] + '.' if 'hostname' in endpoint else ''}"
             f"{it['metadata']['labels']['kubernetes.io/service-name']}.{NAMESPACE}.svc.cluster.local\n"
             for it in slices["items"] for endpoint in it["endpoints"] or []
-            if endpoint["conditions"]["ready"] and "hostname" in endpoint
+            if endpoint["conditions"]["ready"] and "service.kubernetes.io/headless" in it["metadata"]["labels"]
         )
         self.records.append((time.monotonic() + DNS_DELAY_SECONDS, "".join(lines)))
         while self.records and self.records[0][0] <= time.monotonic():

@@ -103,14 +103,27 @@ class Release:
         finally:
             self.nodes.held.clear()
 
-    @contextmanager
-    def load(self):
-        """Runs the manual's application pod, which ends at its first failed call."""
+    def start_application(self, script, *arguments):
+        """Runs a script of this directory in the manual's application pod."""
         manifest = yaml.safe_load(blocks("how-to/kubernetes", "Connect an application", "yaml"))
         manifest["spec"] |= {"restartPolicy": "Never", "automountServiceAccountToken": False}
-        manifest["spec"]["containers"][0]["command"] = ["python3", "-c", Path(__file__).with_name("signer.py").read_text()]
+        manifest["spec"]["containers"][0]["command"] = ["python3", "-c", Path(__file__).with_name(script).read_text(), *arguments]
         uid = self.api.request("POST", f"{CORE}/pods", manifest)["metadata"]["uid"]
-        pod = eventually("the application is scheduled", lambda: self.nodes.pods.get(uid))
+        return eventually("the application is scheduled", lambda: self.nodes.pods.get(uid))
+
+    def post(self, token, path, **body):
+        """Sends a request from a pod to the Service of the HTTP port, and returns the data of the answer."""
+        authority = self.keyraft("client", "authority", "--http")
+        pod = self.start_application("http_client.py", authority, token, path, json.dumps(body))
+        eventually("the request has ended", lambda: not pod.is_alive())
+        run("kubectl", "delete", "pod", "web")
+        assert pod.exit_codes["web"] == 0, pod.log("web")
+        return json.loads(pod.log("web"))["data"]
+
+    @contextmanager
+    def load(self):
+        """Runs an application that ends at its first failed call."""
+        pod = self.start_application("signer.py")
 
         def signatures():
             assert pod.is_alive(), [log.read_text()[-2000:] for log in pod.directory.glob("*.log")]

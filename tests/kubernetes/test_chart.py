@@ -191,7 +191,11 @@ def test_upgrade_that_stalls_at_its_first_pod_is_rolled_back(release):
     assert len(release.uids() & pods) == 2
 
 
-def test_member_without_a_quorum_is_not_ready_and_not_restarted(release):
+def test_member_without_a_quorum_serves_but_is_not_ready_and_not_restarted(release):
+    release.keyraft("client", "add", "shop", "--http", "--partition=default", "--role=officer")
+    token = release.keyraft("client", "token", "shop").strip()
+    release.post(token, "transit/keys/orders")
+    encrypted = release.post(token, "transit/encrypt/orders", plaintext="aGk=")
     with release.holding("keyraft-1", "keyraft-2"):
         release.delete_pods("keyraft-1", "keyraft-2")
         eventually("no pod is ready", lambda: not release.ready())
@@ -200,6 +204,7 @@ def test_member_without_a_quorum_is_not_ready_and_not_restarted(release):
         eventually("the liveness probe has run twice", lambda: len(results) >= before + 2)
         assert all(results[before:])
         assert not release.evict("keyraft-0")
+        assert release.post(token, "transit/decrypt/orders", ciphertext=encrypted["ciphertext"]) == {"plaintext": "aGk="}
     release.expect_group(3)
 
 

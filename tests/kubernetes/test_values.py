@@ -92,3 +92,13 @@ def test_backups_are_on_by_default(option, kinds):
 
 def test_values_of_an_earlier_release_give_the_same_backups():
     assert run(*TEMPLATE, "--set=backup.enabled=null,backup.keep=null,backup.size=null") == run(*TEMPLATE)
+
+
+@pytest.mark.parametrize(("option", "spec"), [
+    ("label=default", {"clusterIP": "None", "publishNotReadyAddresses": True}),
+    ("http.serviceType=ClusterIP", {"type": "ClusterIP"}),
+])
+def test_only_a_headless_service_leads_to_pods_that_are_not_ready(option, spec):
+    objects = yaml.safe_load_all(run(*TEMPLATE, f"--set=http.enabled=true,{option}"))
+    (found,) = (it["spec"] for it in objects if it["metadata"]["name"] == "keyraft-http")
+    assert {key: value for key, value in found.items() if key not in ("selector", "ports")} == spec

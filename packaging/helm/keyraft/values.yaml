@@ -44,7 +44,7 @@ kmip:
 
 http:
   enabled: false
-  serviceType: ClusterIP
+  serviceType: Headless
   names: []
 
 members:

@@ -34,7 +34,13 @@ metadata:
   name: {{ include "keyraft.name" . }}-http
   {{- include "keyraft.metadata" . | nindent 2 }}
 spec:
+  {{- if eq .Values.http.serviceType "Headless" }}
+  # Without a quorum no pod is ready. A client tries the next address of the name, which one cluster IP would not allow.
+  clusterIP: None
+  publishNotReadyAddresses: true
+  {{- else }}
   type: {{ .Values.http.serviceType }}
+  {{- end }}
   selector:
     {{- include "keyraft.memberLabels" . | nindent 4 }}
   ports:
