@@ -258,9 +258,8 @@ pub fn partition_failure_kind(rejection: &PartitionRejection) -> FailureKind {
         PartitionRejection::NoSuchPartition(_) | PartitionRejection::NoSuchGrant(..) => FailureKind::NotFound,
         PartitionRejection::NotGranted(_) => FailureKind::Pkcs11 { code: CKR_TOKEN_NOT_PRESENT },
         PartitionRejection::NotAnOfficer(..) => FailureKind::Pkcs11 { code: CKR_TOKEN_WRITE_PROTECTED },
-        PartitionRejection::Protected(_) | PartitionRejection::OutsideScope(_) => {
-            FailureKind::Pkcs11 { code: CKR_ACTION_PROHIBITED }
-        }
+        PartitionRejection::Protected(_) => FailureKind::Pkcs11 { code: CKR_ACTION_PROHIBITED },
+        PartitionRejection::ScopeNarrowed(_) => FailureKind::Busy,
         PartitionRejection::NotKept(_) => FailureKind::NotFound,
         PartitionRejection::Quota(..) | PartitionRejection::KeptFull(..) => {
             FailureKind::Pkcs11 { code: CKR_DEVICE_MEMORY }

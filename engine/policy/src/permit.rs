@@ -16,7 +16,7 @@
 //! function, so that it runs in its place in the order, and not for a caller that is refused before.
 
 use crate::partition_rules::PartitionAccess;
-use crate::scopes::{Scope, check_unchanged};
+use crate::scopes::Scope;
 use crate::senders::check_sender;
 use crate::{Caller, ObjectFlags, usages};
 use cryptoki_sys::{CKR_MECHANISM_INVALID, CKR_USER_NOT_LOGGED_IN};
@@ -28,7 +28,7 @@ use keyraft_core::domain::{
 use keyraft_protocol::{
     ApiError, ApiResult, InDoubt, KeyRef, Senders, SlotAnswer, SlotCall, SlotRequest, Ticket,
 };
-use keyraft_state::{Author, State};
+use keyraft_state::{Author, Authorship, Command, ObjectChange, RequestContext, State};
 use std::borrow::Cow;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -297,11 +297,12 @@ impl Permit<'_> {
         self.access.restrict(state, (self.who(), self.decided), answer)
     }
 
-    /// Precedes the proposal of a change, whose names the state machine cannot compare with a scope.
-    ///
-    /// # Errors
-    /// [`Busy`](keyraft_protocol::FailureKind::Busy) if the caller's scope has changed since the decision.
-    pub fn check_current(&self, state: &State) -> ApiResult<()> {
-        check_unchanged(state, (self.who(), self.partition()), self.decided)
+    /// The entry of a change that the caller may make. The log rejects it if the role or the scope has been narrowed since.
+    pub fn command(&self, request: RequestContext, change: ObjectChange) -> Command {
+        let author = match self.scope {
+            Some(_) => Authorship::Scoped(self.author(), self.decided),
+            None => Authorship::Checked(self.author()),
+        };
+        Command::ChangeObjects { request, author, change }
     }
 }

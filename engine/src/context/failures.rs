@@ -6,7 +6,7 @@ use cryptoki_sys::*;
 use keyraft_core::domain::MemberId;
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind};
-use keyraft_state::{ApprovalRejection, CommandResult, ManagementRejection, PartitionRejection, Rejection};
+use keyraft_state::{ApprovalRejection, CommandResult, ManagementRejection, Rejection};
 use keyraft_token::{TokenError, TokenErrorCause};
 
 /// Converts an error of Raft into an error for the caller.
@@ -129,8 +129,7 @@ pub(crate) fn rejection_failure(rejection: &Rejection) -> ApiError {
         Rejection::PinNotSet(_) => FailureKind::Pkcs11 { code: CKR_USER_PIN_NOT_INITIALIZED },
         _ => FailureKind::Refused,
     };
-    let is_outside_scope = matches!(rejection, Rejection::Partition(PartitionRejection::OutsideScope(_)));
-    ApiError { is_outside_scope, ..ApiError::new(kind, rejection) }
+    ApiError::new(kind, rejection)
 }
 
 /// The command cannot have this result.

@@ -7,7 +7,7 @@ use keyraft_core::domain::{Mechanism, PartitionId, SessionObjectId, UseKind, is_
 use keyraft_core::events::Event;
 use keyraft_policy::{Action, Caller, Facts, Permit, Refusal, authorize};
 use keyraft_protocol::{ApiError, ApiResult, SlotAnswer, SlotCall, SlotRequest, StreamAction, StreamStep};
-use keyraft_state::{Command, CommandResult, State};
+use keyraft_state::State;
 use keyraft_token::TokenTimeouts;
 
 use crate::context::Context;
@@ -58,14 +58,6 @@ pub(super) fn use_limit(kind: &UseKind, mechanism: &Mechanism, timeouts: TokenTi
 /// A call with the permissions of an operator.
 pub(crate) fn by_operator(partition: PartitionId, request: SlotRequest) -> SlotCall {
     SlotCall { slot: partition.into(), who: Caller::AnyOperator.principal(), ..SlotCall::new(request) }
-}
-
-impl Context {
-    /// Proposes a caller's change, unless its scope has changed since the permit was made.
-    pub(super) async fn propose_for(&self, permit: &Permit<'_>, change: Command) -> ApiResult<CommandResult> {
-        self.state.read(|state| permit.check_current(state))?;
-        self.propose(change).await
-    }
 }
 
 pub(super) fn is_kmip(permit: &Permit<'_>) -> bool {

@@ -305,7 +305,6 @@ impl Names {
         if let Some(state) = self.cx.repeated(context)? {
             return Ok(CommandResult::Request(state));
         }
-        self.cx.state.read(|state| permit.check_current(state))?;
         let Some((object, phase)) = self.find_obstacle(condition, permit) else {
             return self.propose_in(term, creation?).await;
         };

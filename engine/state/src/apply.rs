@@ -1,13 +1,13 @@
 //! Applies a command: dispatches it to the code for its kind, and checks what is common to all.
 
 use super::{
-    Applied, Author, Authorship, Command, CommandResult, Effects, ObjectChange, PinChange, Rejection,
+    Applied, Author, Authorship, Command, CommandResult, Effects, PinChange, Rejection,
     RequestContext, RequestState, State, malformed,
 };
 use crate::objects::writer::ObjectWriter;
 use crate::values::changes::DataBefore;
 use keyraft_core::domain::{
-    ClientRole, GroupOption, KeyIssuer, LogIndex, OperatorRole, PartitionId, Principal, ScopeOperation,
+    ClientRole, GroupOption, KeyIssuer, LogIndex, OperatorRole, PartitionId, Principal,
 };
 
 pub(super) fn apply(state: &mut State, index: LogIndex, command: Command) -> Effects {
@@ -104,12 +104,6 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
         }
         Command::ChangeObjects { request, author, change } => {
             let author = state.author_with_role(author, ClientRole::Officer)?;
-            state.check_scope(&author, |scope| match change {
-                ObjectChange::Value(_) | ObjectChange::Transact(_) | ObjectChange::Lease(_) => {
-                    scope.has(ScopeOperation::Write)
-                }
-                _ => scope.has_changes(),
-            })?;
             ObjectWriter { state, request: &request, author: &author }.apply(change)
         }
         Command::RetireLabels(author, labels) => state.retire_labels(&author, labels),
@@ -135,7 +129,6 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
             let sets = matches!(change, PinChange::Set { .. } | PinChange::SetKeepingOld { .. });
             let author =
                 state.author_with_role(author, if sets { ClientRole::Officer } else { ClientRole::User })?;
-            state.check_scope(&author, |_| !sets)?;
             state.change_pin(index, author.who, (author.partition, role), change)
         }
         Command::AddClient { name, tls, host_config } => state.add_client(name, tls, host_config),
@@ -175,14 +168,20 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
 
 impl State {
     fn author_with_role(&self, author: Authorship, role: ClientRole) -> Result<Author, Rejection> {
-        match author {
-            Authorship::Checked(author) => {
-                self.check_role(&author.who, author.partition, role).map(|()| author)
-            }
+        let (author, decided) = match author {
+            Authorship::Checked(author) => (author, LogIndex(0)),
+            Authorship::Scoped(author, decided) => (author, decided),
             Authorship::Unchecked(who) => {
-                Ok(Author { who: who.unwrap_or_else(Principal::operator), partition: PartitionId::DEFAULT })
+                let who = who.unwrap_or_else(Principal::operator);
+                return Ok(Author { who, partition: PartitionId::DEFAULT });
             }
+        };
+        self.check_role(&author.who, author.partition, role)?;
+        // A scope takes nothing from what a user may change, which is the count of its wrong PINs.
+        if role == ClientRole::Officer {
+            self.check_scope(&author, decided)?;
         }
+        Ok(author)
     }
 
     fn set_option(&mut self, index: LogIndex, option: GroupOption) -> Applied {

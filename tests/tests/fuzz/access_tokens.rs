@@ -5,11 +5,11 @@ use crate::samples::request;
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     AccessToken, Accessor, BoundRole, Fingerprint, HttpLoginChange, IssuerKeys, JwtBinding, LogIndex,
-    ManagementChange, Name, TokenChange, TokenLife, TokenOrigin,
+    ManagementChange, Name, PartitionId, TokenChange, TokenLife, TokenOrigin, ValueLeaseId,
 };
 use keyraft_launcher::issuer::Issuer;
 use keyraft_protocol::{Answer, ClientRequest, TokenRequest};
-use keyraft_state::Command;
+use keyraft_state::{Author, Authorship, Command, LeaseChange, ObjectChange};
 
 const HASH: Fingerprint = Fingerprint([7; 32]);
 
@@ -56,7 +56,12 @@ pub fn commands() -> impl Iterator<Item = Command> {
     let changes = bindings().map(|it| HttpLoginChange::Bind(name(), it.into())).into_iter().chain(others);
     let manage =
         |it| Command::Manage { request: context(), change: ManagementChange::HttpLogin(name(), it).into() };
-    changes.map(manage).chain(token_changes().map(Command::Tokens))
+    let scoped = Command::ChangeObjects {
+        request: context(),
+        author: Authorship::Scoped(Author::operator(PartitionId::DEFAULT), LogIndex(9)),
+        change: ObjectChange::Lease(LeaseChange::Grant(ValueLeaseId(9), 1000)),
+    };
+    changes.map(manage).chain(token_changes().map(Command::Tokens)).chain([scoped])
 }
 
 fn context() -> keyraft_state::RequestContext {

@@ -293,7 +293,31 @@ fn narrowing_ends_session_objects_and_calls_in_flight() {
             [survives, true],
             "{entries}"
         );
-        let ended = [in_flight.restrict(&state, &mut SlotAnswer::Done), in_flight.check_current(&state)];
-        assert!(ended.into_iter().all(|it| it.is_err_and(|error| error.kind == FailureKind::Busy)));
+        let ended = in_flight.restrict(&state, &mut SlotAnswer::Done);
+        assert!(ended.is_err_and(|error| error.kind == FailureKind::Busy));
+    }
+}
+
+/// The primary permits a change while the narrowing is proposed and not yet applied.
+#[test]
+fn log_rejects_a_change_that_follows_a_narrowing_which_its_permit_has_missed() {
+    use keyraft_state::{LeaseChange, ObjectChange, PartitionRejection};
+    let narrowed = CommandResult::Rejected(PartitionRejection::ScopeNarrowed(Principal::of_user(5)).into());
+    for (old, new, is_rejected) in [
+        ("all", "values:a=write", true),
+        ("values:a=write", "values:b=write", true),
+        ("values:a=write", "values:=write", false),
+        ("values:a=write", "all", false),
+    ] {
+        let mut state = scoped(old);
+        let earlier = permit_in(&state);
+        grant(&mut state, new);
+        let id = RequestId { sequence: 999, ..CHANGE.request };
+        let request = RequestContext { id, watermark: 0, parameters: [0; 16], generation: Generation(0) };
+        let rejections = [earlier, permit_in(&state)].map(|permit| {
+            let command = permit.command(request, ObjectChange::Lease(LeaseChange::End(ValueLeaseId(9), keyraft_core::clock::UnixMillis(1))));
+            state.apply(LogIndex(state.applied().0 + 1), command).outcome == narrowed
+        });
+        assert_eq!(rejections, [is_rejected, false], "{old} to {new}");
     }
 }

@@ -159,7 +159,7 @@ impl Objects {
             let replace = ObjectChange::Replace(self.creation.seal(next, &content, &BTreeMap::new())?);
             match self
                 .cx
-                .propose(Command::of_objects(request, self.permits.of_operator(partition)?.author(), replace))
+                .propose(self.permits.of_operator(partition)?.command(request, replace))
                 .await?
             {
                 CommandResult::Request(RequestState::Replaced(_)) => {
@@ -283,13 +283,13 @@ impl Objects {
             } else {
                 ObjectChange::Replace(object)
             };
-            Command::of_objects(request, permit.author(), change)
+            permit.command(request, change)
         };
         let result = match condition {
             Some(condition) => {
                 Box::pin(self.names.propose_if(&condition, permit, &request, Ok(command), swap.until)).await?
             }
-            None => self.cx.propose_for(permit, command).await?,
+            None => self.cx.propose(command).await?,
         };
         match result {
             CommandResult::Request(RequestState::Created(none)) if none.is_empty() => {

@@ -71,12 +71,12 @@ impl Objects {
             Some(tombstone) => ObjectChange::Destroy(object, kind, tombstone),
             None => ObjectChange::Remove { objects, at: self.cx.clock.unix(), kind },
         };
-        let remove = Command::of_objects(request, permit.author(), removal);
+        let remove = permit.command(request, removal);
         Box::pin(self.keyring.retire_labels(permit.author(), &[object])).await?;
         failpoints::point("delete.checked").await;
         let state = match self.cx.repeated(&request)? {
             Some(state) => state,
-            None => match self.cx.propose_for(permit, remove).await? {
+            None => match self.cx.propose(remove).await? {
                 CommandResult::Request(state) => state,
                 CommandResult::Rejected(rejection) => return Err(rejection_failure(&rejection)),
                 other => return Err(unexpected(&other)),

@@ -23,7 +23,7 @@ use keyraft_policy::names::{Origin, usage_in_ring};
 use keyraft_policy::{Permit, key_owner};
 use keyraft_protocol::{ApiError, ApiResult, Condition, CreatedObject, FailureKind, KeyRef};
 use keyraft_state::command::{FIRST_VERSION, RequestContext};
-use keyraft_state::{Command, CommandResult, NewObject, ObjectChange, Refusal, Rejection, RequestState};
+use keyraft_state::{CommandResult, NewObject, ObjectChange, Refusal, Rejection, RequestState};
 use keyraft_token::{Token, WrappedNewKey};
 
 use super::names::Names;
@@ -335,13 +335,13 @@ impl Creation {
                     _ if to.is_recorded => ObjectChange::CreateRecorded { objects, protected },
                     _ => ObjectChange::Create { objects, protected },
                 };
-                Command::of_objects(context, author.clone(), change)
+                to.permit.command(context, change)
             });
             let outcome = match (to.condition, put) {
                 (Some(condition), put) => {
                     Box::pin(self.names.propose_if(condition, to.permit, &context, put, until)).await?
                 }
-                (None, Ok(put)) => self.cx.propose_for(to.permit, put).await?,
+                (None, Ok(put)) => self.cx.propose(put).await?,
                 // An earlier attempt of this request may have created the key that has the name.
                 (None, Err(refusal)) => CommandResult::Request(self.cx.repeated(&context)?.ok_or(refusal)?),
             };

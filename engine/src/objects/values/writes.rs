@@ -14,7 +14,7 @@ use keyraft_protocol::{
     ApiError, ApiResult, FailureKind, SecretBytes, Transaction, ValueCondition, ValueEdit, ValuePut,
 };
 use keyraft_state::{
-    Command, CommandResult, ObjectChange, Rejection, RequestContext, RequestState, State, ValueAction,
+    CommandResult, ObjectChange, Rejection, RequestContext, RequestState, State, ValueAction,
     ValueStep, ValueTransaction, ValueWrite,
 };
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
@@ -160,13 +160,13 @@ impl Values {
             });
             let change =
                 if write.is_single { single_entry(decided) } else { ObjectChange::Transact(decided) };
-            let command = Command::of_objects(write.request, write.permit.author(), change);
+            let command = write.permit.command(write.request, change);
             if let Some(object) = early {
                 drop(self.cx.propose(command).now_or_never());
                 let applied = self.cx.state.read(|state| state.revisions().at(state.applied()));
                 return Ok(ValueOutcome::Changed { revision: Revision(applied.0 + 1), object });
             }
-            match self.cx.propose_for(write.permit, command).await? {
+            match self.cx.propose(command).await? {
                 CommandResult::Rejected(
                     Rejection::NameChanged
                     | Rejection::Superseded(_)

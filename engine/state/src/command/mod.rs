@@ -243,6 +243,9 @@ pub enum Authorship {
     Checked(Author),
     /// A group without partitions has no roles. It names only the client whose wrong PINs are counted.
     Unchecked(Option<Principal>),
+    /// Like Checked, for an author with a scope. The primary has compared the change with the scope as it was after this
+    /// entry, so the change is rejected if the scope was narrowed since.
+    Scoped(Author, LogIndex),
 }
 
 /// Who changes objects or PINs, and in which partition.

@@ -126,7 +126,7 @@ impl State {
                     _ => return None,
                 };
                 match author {
-                    Authorship::Checked(by) if !by.who.is_operator() => {
+                    Authorship::Checked(by) | Authorship::Scoped(by, _) if !by.who.is_operator() => {
                         name(by.partition).map(Revocation::Deletions)
                     }
                     _ => Some(Revocation::Deletion(object)),

@@ -67,7 +67,7 @@ pub enum PartitionRejection {
         "the partition '{0}' still keeps {1} deleted objects: drop them with 'keyraft key purge --all --partition {0}'"
     )]
     KeepsDeleted(Name, u64),
-    /// The client's scope allows no change of this kind.
-    #[error("the grant of {0} does not allow this change: see 'keyraft client show {0}'")]
-    OutsideScope(Principal),
+    /// The change was permitted under an earlier scope. Its next attempt is decided anew.
+    #[error("the grant of {0} has just been narrowed: try again")]
+    ScopeNarrowed(Principal),
 }

@@ -1,7 +1,7 @@
 //! The scopes of grants, and the entries that have changed them.
 //!
-//! Labels are encrypted in the log, so the state machine cannot compare a change with a scope. It only rejects the kinds
-//! of change that a scope allows nowhere, and the primary checks the names.
+//! Labels are encrypted in the log, so the state machine cannot compare a change with a scope. The primary does, and
+//! the state machine rejects the change if a narrowing precedes it in the log that the primary had not applied by then.
 //!
 //! Invariant: each row belongs to a grant that exists.
 
@@ -109,16 +109,12 @@ impl State {
         Ok(())
     }
 
-    /// Rejects a change by an author whose scope, if it has one, does not satisfy `allows`.
-    pub(crate) fn check_scope(
-        &self,
-        author: &Author,
-        allows: impl Fn(&GrantScope) -> bool,
-    ) -> Result<(), Rejection> {
-        match self.scope_of(&author.who, author.partition).is_none_or(allows) {
-            true => Ok(()),
-            false => Err(crate::PartitionRejection::OutsideScope(author.who.clone()).into()),
+    /// Rejects a change that the primary has permitted after the entry `decided`, if its author may do less by now.
+    pub(crate) fn check_scope(&self, author: &Author, decided: LogIndex) -> Result<(), Rejection> {
+        if self.scope_of(&author.who, author.partition).is_some() && self.is_narrowed_after(author, decided) {
+            return Err(crate::PartitionRejection::ScopeNarrowed(author.who.clone()).into());
         }
+        Ok(())
     }
 
     /// True if a caller's scope was narrowed after an entry.

@@ -195,15 +195,13 @@ fn scope(entries: &str) -> PartitionChange {
 
 #[test]
 fn scope_stays_until_it_is_replaced_or_its_grant_ends() {
-    let (state, outside) = (&mut group(), Err(PartitionRejection::OutsideScope(web()).into()));
+    let state = &mut group();
     manage(state, "ca", scope("key:a=sign")).expect("is granted");
     for role in [User, Officer] {
         manage(state, "ca", Grant(web(), role)).expect("is granted");
     }
-    assert_eq!(by_web(state, CA, create(2)), outside);
+    assert_eq!(by_web(state, CA, create(2)), Err(PartitionRejection::ScopeNarrowed(web()).into()));
     assert_eq!(by_web(state, DEFAULT, create(2)), Ok(()));
-    manage(state, "ca", scope("key:a=manage")).expect("is granted");
-    assert_eq!(by_web(state, CA, ObjectChange::Lease(LeaseChange::Grant(ValueLeaseId(9), 5000))), outside);
 
     let ends: [fn(&mut State); 3] = [
         |state| manage(state, "ca", Revoke(web())).expect("is revoked"),
@@ -231,7 +229,8 @@ fn narrowing_is_a_revocation_and_reading_more_values_is_a_new_access() {
     ] {
         let (author, lease) = (Author { who: web(), partition: DEFAULT }, ValueLeaseId(9));
         let mut next = state.clone();
-        by_web(&mut next, DEFAULT, ObjectChange::Lease(LeaseChange::Grant(lease, 5000))).expect("is granted");
+        let (by, change) = (Authorship::Scoped(author.clone(), next.applied()), ObjectChange::Lease(LeaseChange::Grant(lease, 5000)));
+        request(&mut next, |request| Command::ChangeObjects { request, author: by, change }).expect("is granted");
         let before = next.applied();
         manage(&mut next, "default", scope(entries)).expect("is granted");
         assert_eq!(

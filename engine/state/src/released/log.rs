@@ -1,7 +1,7 @@
 //! How commands are encoded in the log. The bytes follow from the command alone, so a member passes on and hashes exactly
 //! what it has read. Below level 4, the entries for objects and PINs name no author.
 
-use crate::Authorship::{Checked, Unchecked};
+use crate::Authorship::{Checked, Scoped, Unchecked};
 use crate::DeletionKind::Ordinary;
 use crate::ObjectChange::{Create, Remove, Replace};
 use crate::PinChange::{ClearAttempts, CountAttempt, Reencrypt, Set};
@@ -32,7 +32,8 @@ macro_rules! command {
 /// What no row matches.
 macro_rules! unwritable {
     () => {
-        Command::ChangeObjects { author: Unchecked(_), .. } | Command::ChangePin { author: Unchecked(_), .. }
+        Command::ChangeObjects { author: Unchecked(_), .. }
+            | Command::ChangePin { author: Unchecked(_) | Scoped(..), .. }
     };
 }
 
@@ -167,6 +168,8 @@ log_format! {
     51 ExpireLeases(at, leases) needs Transactions;
     52 DropEarlierContents(partition) needs Transactions;
     53 Tokens(change) needs AccessTokens;
+    54 ChangeWithinScope(request, author, decided, change)
+        as [ChangeObjects { request, author: Scoped(author, decided), change }] needs Scopes;
 }
 
 keyraft_core::released_variants! {
