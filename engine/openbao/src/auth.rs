@@ -5,13 +5,13 @@
 
 use crate::connection::Request;
 use crate::failure::{Failure, Result};
-use crate::member::{Login, Member, Proof};
+use crate::member::{Client, Member};
 use crate::reply::Reply;
 use crate::route::{self, Verb};
 use crate::session::Sessions;
-use keyraft_core::domain::{AccessToken, TokenOrigin};
+use keyraft_core::domain::{AccessToken, LoginProof, TokenOrigin, ValidToken};
 use keyraft_core::time_format::format_utc;
-use keyraft_protocol::FailureKind;
+use keyraft_protocol::{ApiError, FailureKind};
 use serde_json::{Value, json};
 
 /// Grants take the place of policies, but clients expect a token to have one.
@@ -29,12 +29,11 @@ pub(crate) async fn answer(
             let (Some(role), Some(jwt)) = (request.fields.text("role")?, request.fields.text("jwt")?) else {
                 return Err(Failure::bad_request("a login needs the fields role and jwt"));
             };
-            // A file often ends with a line break.
-            caller.log_in(Proof::Jwt { role: &role, jwt: jwt.trim() }, None).await
+            caller.log_in(LoginProof::Jwt { role: &role, jwt: &jwt }, None).await
         }
         (["cert", "login"], Verb::Write) => {
             let name = request.fields.text("name")?.filter(|name| !name.is_empty());
-            caller.log_in(Proof::Certificate, name.as_deref()).await
+            caller.log_in(LoginProof::Certificate, name.as_deref()).await
         }
         (["token", "lookup-self"], Verb::Read | Verb::Write) => {
             let token = caller.admit(route::token(request.headers)?).await?;
@@ -69,41 +68,48 @@ struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// Returns the token if it is valid in the namespace. Without one, its client needs no partition.
-    async fn admit<'t>(&self, token: Option<&'t str>) -> Result<&'t str> {
-        let client = self.member.authenticate(token).await?;
+    /// Without a namespace, the client needs no partition.
+    async fn check_namespace(&self, client: Client) -> Result<()> {
         if self.namespace.is_some() {
             self.sessions.open(client, self.namespace, self.member.change_marker()).await?;
         }
+        Ok(())
+    }
+
+    /// Returns the token if it is valid in the namespace.
+    async fn admit<'t>(&self, token: Option<&'t str>) -> Result<&'t str> {
+        self.check_namespace(self.member.authenticate(token).await?).await?;
         token.ok_or_else(|| Failure::denied("the request has no access token"))
     }
 
-    /// `name` is the client that the caller means to be. Nobody learns a token that is refused here.
-    async fn log_in(&self, proof: Proof<'_>, name: Option<&str>) -> Result<Reply> {
-        let (text, login) = self.member.log_in(proof).await.map_err(|error| match error.kind {
+    /// `name` is the client that the caller means to be.
+    async fn log_in(&self, proof: LoginProof<'_>, name: Option<&str>) -> Result<Reply> {
+        let refusal = |error: ApiError| match error.kind {
             FailureKind::Forbidden if !error.is_unconfirmed() => Failure::bad_request(error),
             _ => error.into(),
-        })?;
-        let client = login.token.client.to_string();
-        if name.is_some_and(|name| name != client) {
-            let text =
-                format!("the certificate is that of the client '{client}': give this as the name, or none");
+        };
+        let (client, issuing) = self.member.log_in(proof).await.map_err(refusal)?;
+        let own = client.name.to_string();
+        if name.is_some_and(|name| name != own) {
+            let text = format!("the certificate is that of the client '{own}': give this as the name, or none");
             return Err(Failure::bad_request(text));
         }
-        Ok(Reply::envelope(&(), &auth(self.admit(Some(text.expose())).await?, &login)))
+        self.check_namespace(client).await?;
+        let (text, valid) = issuing.await.map_err(refusal)?;
+        Ok(Reply::envelope(&(), &auth(text.expose(), &valid)))
     }
 }
 
 /// The field `auth` of an answer.
-fn auth(text: &str, Login { token, seconds_left }: &Login) -> Value {
+fn auth(text: &str, valid @ ValidToken { token, .. }: &ValidToken) -> Value {
     json!({
         "client_token": text, "accessor": token.accessor.to_string(), "policies": POLICIES, "token_policies": POLICIES,
-        "metadata": metadata(token), "lease_duration": seconds_left, "renewable": true, "entity_id": "",
+        "metadata": metadata(token), "lease_duration": valid.seconds_left(), "renewable": true, "entity_id": "",
         "token_type": "service", "orphan": true, "mfa_requirement": null, "num_uses": 0,
     })
 }
 
-fn description(text: &str, Login { token, seconds_left }: &Login) -> Value {
+fn description(text: &str, valid @ ValidToken { token, .. }: &ValidToken) -> Value {
     let path = match token.origin {
         TokenOrigin::Operator(_) => "auth/token/create",
         TokenOrigin::Certificate(_) => "auth/cert/login",
@@ -112,7 +118,7 @@ fn description(text: &str, Login { token, seconds_left }: &Login) -> Value {
     json!({
         "id": text, "accessor": token.accessor.to_string(), "policies": POLICIES, "meta": metadata(token),
         "display_name": token.client.to_string(), "path": path, "creation_time": token.issued.0 / 1000,
-        "issue_time": format_utc(token.issued), "expire_time": format_utc(token.expires), "ttl": seconds_left,
+        "issue_time": format_utc(token.issued), "expire_time": format_utc(token.expires), "ttl": valid.seconds_left(),
         "creation_ttl": token.life.seconds, "explicit_max_ttl": token.life.max_seconds, "renewable": true,
         "entity_id": "", "type": "service", "orphan": true, "num_uses": 0,
     })

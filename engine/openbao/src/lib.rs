@@ -36,5 +36,5 @@ mod sys; // what clients ask before they work
 mod transit; // transit/
 
 pub use connection::{BODY_MAX_BYTES, Connection};
-pub use member::{Client, Health, Jwks, Login, Member, Proof, Sender};
+pub use member::{Client, Health, Issuing, Jwks, Member, Sender};
 pub use session::Sessions;

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use keyraft_client::objects::SendRequest;
-use keyraft_core::domain::{AccessToken, ApplicationName, Name, TokenText};
+use keyraft_core::domain::{ApplicationName, LoginProof, Name, TokenText, ValidToken};
 use keyraft_protocol::{Answer, ApiResult, ClientRequest};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +15,15 @@ pub trait Member: Send + Sync {
     /// `Forbidden` if that proves no client.
     fn authenticate<'a>(&'a self, token: Option<&'a str>) -> BoxFuture<'a, ApiResult<Client>>;
 
-    /// A new token. `Forbidden` if the proof is refused.
-    fn log_in<'a>(&'a self, proof: Proof<'a>) -> BoxFuture<'a, ApiResult<(TokenText, Login)>>;
+    /// The client that a proof names, and its new token. Either step fails with `Forbidden` if the proof is refused.
+    fn log_in<'a>(&'a self, proof: LoginProof<'a>) -> BoxFuture<'a, ApiResult<(Client, Issuing<'a>)>>;
 
     /// What the group knows about a valid token.
-    fn look_up<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<Login>>;
+    fn look_up<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<ValidToken>>;
 
     /// Lets a token last for this long from now, or by default for its lifetime.
     fn renew<'a>(&'a self, token: &'a str, increment_seconds: Option<u64>)
-    -> BoxFuture<'a, ApiResult<Login>>;
+    -> BoxFuture<'a, ApiResult<ValidToken>>;
 
     /// Ends a token at all members.
     fn revoke<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<()>>;
@@ -47,22 +47,8 @@ pub struct Client {
     pub sender: Sender,
 }
 
-/// What a caller logs in with.
-#[derive(Clone, Copy)]
-pub enum Proof<'a> {
-    Jwt {
-        role: &'a str,
-        jwt: &'a str,
-    },
-    /// The client certificate of its connection.
-    Certificate,
-}
-
-/// A token that is valid now.
-pub struct Login {
-    pub token: AccessToken,
-    pub seconds_left: u64,
-}
+/// The second step of a login. The token counts nowhere until this is awaited.
+pub type Issuing<'a> = BoxFuture<'a, ApiResult<(TokenText, ValidToken)>>;
 
 /// What anybody may know about a member.
 #[derive(Clone, Copy, Debug)]

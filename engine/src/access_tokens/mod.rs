@@ -30,7 +30,7 @@ use futures::future::{BoxFuture, FutureExt};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
     AccessToken, Accessor, Fingerprint, HttpLoginChange, IsolatedService, IssuerKeys, KeyIssuer,
-    ManagementChange, Name, TokenChange, TokenLife, TokenOrigin, TokenText,
+    LoginProof, ManagementChange, Name, TokenChange, TokenLife, TokenOrigin, TokenText, ValidToken,
 };
 use keyraft_core::events::Event;
 use keyraft_core::{escape, limits};
@@ -62,20 +62,8 @@ const TOKENS_PAGE_MAX: usize = 4096;
 /// The same for bindings, which have up to [`limits::JWT_BINDING_MAX_BYTES`].
 const BINDINGS_PAGE_MAX: usize = 256;
 
-/// A valid token.
-#[derive(Clone, Debug)]
-pub struct ValidToken {
-    pub token: AccessToken,
-    /// The group's time at which it was found valid.
-    pub now: UnixMillis,
-}
-
-impl ValidToken {
-    /// The seconds until it expires, rounded up, because clients take 0 for a token without an end.
-    pub fn seconds_left(&self) -> u64 {
-        self.token.expires.0.saturating_sub(self.now.0).div_ceil(1000)
-    }
-}
+/// The second step of a login. The token counts nowhere until this is awaited.
+type Issuing<'a> = BoxFuture<'a, ApiResult<(TokenText, ValidToken)>>;
 
 /// Checks, issues, renews and revokes access tokens. A refusal of the caller is [`FailureKind::Forbidden`].
 #[derive(derive_new::new)]
@@ -115,6 +103,13 @@ impl Attempt {
     }
 }
 
+/// The token of a caller whose proof is accepted.
+struct NewToken {
+    text: TokenText,
+    row: StoredToken,
+    has_quorum: bool,
+}
+
 fn forbidden(why: impl Display) -> ApiError {
     ApiError::new(FailureKind::Forbidden, why)
 }
@@ -150,8 +145,7 @@ impl AccessTokens {
     fn look_up<'a>(&'a self, text: &'a str) -> BoxFuture<'a, ApiResult<ValidToken>> {
         Box::pin(async move {
             let hash = TokenText::hash_of(text).ok_or_else(invalid_token)?;
-            if self.quorum.share_confirmed_index(limits::FIND_WAIT).await.is_ok() {
-                self.time.learn(&self.cx).await;
+            if self.catch_up(limits::FIND_WAIT).await {
                 return self.find(hash).ok_or_else(invalid_token);
             }
             self.serving.check_may_answer()?;
@@ -159,32 +153,27 @@ impl AccessTokens {
         })
     }
 
-    /// Logs in with a JWT under a role.
-    pub fn log_in_by_jwt<'a>(
+    /// Checks a proof, and names its client. The caller can still refuse that one without leaving a token behind. `tls` is
+    /// the key of the connection's certificate.
+    pub fn log_in<'a>(
         &'a self,
-        role: &'a str,
-        jwt: &'a str,
-    ) -> BoxFuture<'a, ApiResult<(TokenText, ValidToken)>> {
+        proof: LoginProof<'a>,
+        tls: Option<Fingerprint>,
+    ) -> BoxFuture<'a, ApiResult<(Name, Issuing<'a>)>> {
         Box::pin(async move {
             let mut attempt = Attempt::default();
-            attempt.note("login", "jwt");
-            attempt.note("jwt_role", role);
-            let result = self.try_jwt(role, jwt, &mut attempt).await;
-            self.finish_login(attempt, result).await
-        })
-    }
-
-    /// Logs in with the TLS key that the caller's connection has proved.
-    pub fn log_in_by_certificate(
-        &self,
-        tls: Fingerprint,
-    ) -> BoxFuture<'_, ApiResult<(TokenText, ValidToken)>> {
-        Box::pin(async move {
-            let mut attempt = Attempt::default();
-            attempt.note("login", "certificate");
-            attempt.note("tls_key", tls);
-            let result = self.try_certificate(tls, &mut attempt).await;
-            self.finish_login(attempt, result).await
+            let proved = match proof {
+                LoginProof::Jwt { role, jwt } => self.try_jwt(role, jwt, &mut attempt).await,
+                LoginProof::Certificate => {
+                    let text =
+                        "the connection has no usable client certificate: see 'keyraft client add --help'";
+                    self.try_certificate(tls.ok_or_else(|| forbidden(text))?, &mut attempt).await
+                }
+            };
+            match proved {
+                Ok(new) => Ok((new.row.token.client.clone(), self.issue(new, attempt).boxed())),
+                Err(failure) => Err(self.refuse_login(attempt, failure)),
+            }
         })
     }
 
@@ -211,7 +200,7 @@ impl AccessTokens {
                 }
                 // The group would reject the renewal of a login that it does not know yet, so both are committed together.
                 let is_held = self.held.read().login(token.accessor).is_some();
-                let may_commit = !is_held && self.catch_up().await;
+                let may_commit = !is_held && self.catch_up(limits::QUORUM_WAIT).await;
                 self.commit_or_hold(change, may_commit).await
             };
             self.recorded("token renew", &token, renew).await?;
@@ -259,27 +248,24 @@ impl AccessTokens {
         Some(ValidToken { token, now })
     }
 
-    /// False without a quorum. It waits through an election, because other members do not know a token that is held.
-    async fn catch_up(&self) -> bool {
-        let has_quorum = self.quorum.share_confirmed_index(limits::QUORUM_WAIT).await.is_ok();
+    /// False without a quorum. Logins and renewals wait through an election, because other members do not know what is held.
+    async fn catch_up(&self, patience: Duration) -> bool {
+        let has_quorum = self.quorum.share_confirmed_index(patience).await.is_ok();
         if has_quorum {
             self.time.learn(&self.cx).await;
         }
         has_quorum
     }
 
-    async fn try_jwt(
-        &self,
-        role: &str,
-        text: &str,
-        attempt: &mut Attempt,
-    ) -> ApiResult<(TokenText, ValidToken)> {
+    async fn try_jwt(&self, role: &str, text: &str, attempt: &mut Attempt) -> ApiResult<NewToken> {
+        attempt.note("login", "jwt");
+        attempt.note("jwt_role", role);
         let jwt = Jwt::parse(text).map_err(forbidden)?;
         attempt.note("issuer", jwt.claimed("iss"));
         attempt.note("subject", jwt.claimed("sub"));
         let no_role = || forbidden("no JWT binding has this role: see 'keyraft client list-bindings'");
         let role: Name = role.parse().map_err(|_| no_role())?;
-        let has_quorum = self.catch_up().await;
+        let has_quorum = self.catch_up(limits::QUORUM_WAIT).await;
         let state = self.cx.state.read(State::clone);
         let row = state.jwt_binding(&role).ok_or_else(no_role)?;
         attempt.client = Some(row.client.clone());
@@ -294,15 +280,13 @@ impl AccessTokens {
         };
         let subject = signed.and_then(|signed| signed.check(&row.binding, self.now())).map_err(forbidden)?;
         let origin = TokenOrigin::Jwt { role: role.clone(), bound: row.bound, subject: truncated(&subject) };
-        self.log_in(&state, &row.client, origin, row.binding.life, has_quorum).await
+        self.new_token(&state, &row.client, origin, row.binding.life, has_quorum)
     }
 
-    async fn try_certificate(
-        &self,
-        tls: Fingerprint,
-        attempt: &mut Attempt,
-    ) -> ApiResult<(TokenText, ValidToken)> {
-        let has_quorum = self.catch_up().await;
+    async fn try_certificate(&self, tls: Fingerprint, attempt: &mut Attempt) -> ApiResult<NewToken> {
+        attempt.note("login", "certificate");
+        attempt.note("tls_key", tls);
+        let has_quorum = self.catch_up(limits::QUORUM_WAIT).await;
         let state = self.cx.state.read(State::clone);
         let client =
             state.client_with_key(tls).ok_or_else(|| forbidden("no client has this certificate's key"))?;
@@ -310,54 +294,55 @@ impl AccessTokens {
         if !state.accepts_client(client, tls, self.now()) {
             return Err(forbidden("this TLS key of the client has ended, or is suspended since a restore"));
         }
-        self.log_in(&state, client, TokenOrigin::Certificate(tls), TokenLife::default(), has_quorum).await
+        self.new_token(&state, client, TokenOrigin::Certificate(tls), TokenLife::default(), has_quorum)
     }
 
     /// Makes a token for a caller that this state accepts.
-    async fn log_in(
+    fn new_token(
         &self,
         state: &State,
         client: &Name,
         origin: TokenOrigin,
         life: TokenLife,
         has_quorum: bool,
-    ) -> ApiResult<(TokenText, ValidToken)> {
-        let (text, now) = (TokenText::generate().map_err(internal)?, self.now());
+    ) -> ApiResult<NewToken> {
+        let text = TokenText::generate().map_err(internal)?;
         let (hash, generation) = (text.hash(), state.token_generation(client));
-        let token = AccessToken::new(hash, client.clone(), origin, life, now);
-        let row = StoredToken { hash, token: token.clone(), generation, is_revoked: false };
+        let token = AccessToken::new(hash, client.clone(), origin, life, self.now());
+        let row = StoredToken { hash, token, generation, is_revoked: false };
         state.check_access_token(&row).map_err(forbidden)?;
-        self.limit_rate(client).await?;
-        self.commit_or_hold(held::addition(&row), has_quorum).await?;
-        Ok((text, ValidToken { token, now }))
+        Ok(NewToken { text, row, has_quorum })
     }
 
-    /// Records a login. A caller that is refused has proved nothing, so only the operator learns why.
-    async fn finish_login(
-        &self,
-        mut attempt: Attempt,
-        result: ApiResult<(TokenText, ValidToken)>,
-    ) -> ApiResult<(TokenText, ValidToken)> {
-        let failure = match result {
-            Ok((text, valid)) => {
-                attempt.note("accessor", valid.token.accessor);
-                self.audit.record_token_change("login", &valid.token.client, attempt.details, None).await?;
-                return Ok((text, valid));
-            }
-            Err(failure) => failure,
+    async fn issue(&self, new: NewToken, mut attempt: Attempt) -> ApiResult<(TokenText, ValidToken)> {
+        let NewToken { text, row, has_quorum } = new;
+        let store = async {
+            self.limit_rate(&row.token.client).await?;
+            self.commit_or_hold(held::addition(&row), has_quorum).await
         };
-        let (Attempt { client, details }, why) = (attempt, escape::line(&failure.message));
+        if let Err(failure) = store.await {
+            return Err(self.refuse_login(attempt, failure));
+        }
+        attempt.note("accessor", row.token.accessor);
+        self.audit.record_token_change("login", &row.token.client, attempt.details, None).await?;
+        Ok((text, ValidToken { now: row.token.issued, token: row.token }))
+    }
+
+    /// Records a refused login. Its caller has proved nothing, so only the operator learns why.
+    fn refuse_login(&self, Attempt { client, details }: Attempt, failure: ApiError) -> ApiError {
+        let why = escape::line(&failure.message);
         if self.refusals.should_log_for(&client, format!("{details}: {why}"), self.cx.clock.now()) {
             warn!(code = Event::LoginRefused.code(), %details, "a login was refused: {why}");
             self.audit.record_refused_login(details.with_some("client", client), &failure);
         }
         if failure.kind != FailureKind::Forbidden {
-            return Err(failure);
+            return failure;
         }
         // A member that does not serve may lack the binding or the key, and the caller has to try another one.
-        self.serving.check_may_answer()?;
-        let member = self.cx.named(self.cx.me);
-        Err(forbidden(format!("the login was refused: an operator finds the reason in the log of {member}")))
+        self.serving.check_may_answer().err().unwrap_or_else(|| {
+            let member = self.cx.named(self.cx.me);
+            forbidden(format!("the login was refused: an operator finds the reason in the log of {member}"))
+        })
     }
 
     /// Makes a change for the holder of a token, and records its result.

@@ -4,11 +4,11 @@
 use crate::life::HttpPort;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use keyraft_core::domain::{Name, TokenText};
+use keyraft_core::domain::{LoginProof, Name, ValidToken};
 use keyraft_core::limits::JWKS_CACHE_LIFE;
 use keyraft_engine::member::Service;
 use keyraft_engine::transport::{Caller, ConnectionId, Handler, ThisMember};
-use keyraft_openbao::{Client, Connection, Health, Jwks, Login, Member, Proof, Sender, Sessions};
+use keyraft_openbao::{Client, Connection, Health, Issuing, Jwks, Member, Sender, Sessions};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, Request, Response};
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,15 +52,15 @@ impl Member for SimulatedMember {
         ready(Ok(Client { name, sender })).boxed()
     }
 
-    fn log_in<'a>(&'a self, _: Proof<'a>) -> BoxFuture<'a, ApiResult<(TokenText, Login)>> {
+    fn log_in<'a>(&'a self, _: LoginProof<'a>) -> BoxFuture<'a, ApiResult<(Client, Issuing<'a>)>> {
         no_tokens()
     }
 
-    fn look_up<'a>(&'a self, _: &'a str) -> BoxFuture<'a, ApiResult<Login>> {
+    fn look_up<'a>(&'a self, _: &'a str) -> BoxFuture<'a, ApiResult<ValidToken>> {
         no_tokens()
     }
 
-    fn renew<'a>(&'a self, _: &'a str, _: Option<u64>) -> BoxFuture<'a, ApiResult<Login>> {
+    fn renew<'a>(&'a self, _: &'a str, _: Option<u64>) -> BoxFuture<'a, ApiResult<ValidToken>> {
         no_tokens()
     }
 

@@ -2,7 +2,7 @@
 
 use crate::harness::*;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{GroupOption, IsolatedService};
+use keyraft_core::domain::{GroupOption, IsolatedService, LoginProof};
 use keyraft_core::limits::{ISOLATION_GRACE, QUORUM_WAIT};
 use keyraft_engine::access_tokens::KeyFetcher;
 use keyraft_jepsen_lite::life::{HttpPort, Site, at_http_port};
@@ -47,7 +47,7 @@ fn call<T: Send + 'static, F: Future<Output = Result<T, ApiError>> + Send + 'sta
 
 fn log_in(group: &mut Group, at: usize, issuer: Issuer) -> Result<String, FailureKind> {
     let login =
-        call(group, at, move |port| async move { port.log_in_by_jwt("api", &issuer.jwt("job")).await });
+        call(group, at, move |port| async move { port.log_in(LoginProof::Jwt { role: "api", jwt: &issuer.jwt("job") }, None).await?.1.await });
     login.map(|(text, _)| text.expose().into())
 }
 

@@ -9,9 +9,9 @@ use hyper::body::Bytes;
 use keyraft_client::objects::rings::{RingSpec, RingVersion};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue, Curve, KeyAlgorithm, LogIndex, Name, ObjectId,
-    TokenText,
+    LoginProof, ValidToken,
 };
-use keyraft_openbao::{Client, Connection, Health, Jwks, Login, Member, Proof, Sender};
+use keyraft_openbao::{Client, Connection, Health, Issuing, Jwks, Member, Sender};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ClientRequest, FailureKind, SecretBytes, SlotAnswer, SlotReply, SlotRequest,
 };
@@ -74,15 +74,15 @@ impl Member for AnyToken {
         ready(Ok(Client { name: "web".parse().expect("is a name"), sender })).boxed()
     }
 
-    fn log_in<'a>(&'a self, _: Proof<'a>) -> BoxFuture<'a, ApiResult<(TokenText, Login)>> {
+    fn log_in<'a>(&'a self, _: LoginProof<'a>) -> BoxFuture<'a, ApiResult<(Client, Issuing<'a>)>> {
         ready(Err(refusal())).boxed()
     }
 
-    fn look_up<'a>(&'a self, _: &'a str) -> BoxFuture<'a, ApiResult<Login>> {
+    fn look_up<'a>(&'a self, _: &'a str) -> BoxFuture<'a, ApiResult<ValidToken>> {
         ready(Err(refusal())).boxed()
     }
 
-    fn renew<'a>(&'a self, token: &'a str, _: Option<u64>) -> BoxFuture<'a, ApiResult<Login>> {
+    fn renew<'a>(&'a self, token: &'a str, _: Option<u64>) -> BoxFuture<'a, ApiResult<ValidToken>> {
         self.look_up(token)
     }
 

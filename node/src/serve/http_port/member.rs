@@ -2,12 +2,11 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{CertificateUse, Fingerprint, Name, TokenText};
+use keyraft_core::domain::{CertificateUse, Fingerprint, LoginProof, Name, ValidToken};
 use keyraft_core::limits;
-use keyraft_engine::access_tokens::ValidToken;
 use keyraft_engine::member::Service;
 use keyraft_engine::transport::{Caller, HttpConnection, client_certificate};
-use keyraft_openbao::{Client, Health, Jwks, Login, Member, Proof, Sender};
+use keyraft_openbao::{Client, Health, Issuing, Jwks, Member, Sender};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -56,21 +55,25 @@ impl ThisConnection {
         *self.body.lock() = Body::Small;
     }
 
-    /// Checks a token, and counts the connection for its client.
-    async fn accept(&self, token: Option<&str>) -> ApiResult<(ValidToken, Client)> {
+    /// Checks a token, and admits its client.
+    async fn accept(&self, token: Option<&str>) -> ApiResult<Client> {
         let text = "the request has no access token: log in, or get one with 'keyraft client token'";
         let token = token.ok_or_else(|| ApiError::new(FailureKind::Forbidden, text))?;
         let valid = self.service.access_tokens().authenticate(token).await;
         let valid = valid.inspect_err(|failure| self.connection.log_refused_token(failure))?;
-        let (name, mut last) = (&valid.token.client, self.last_client.lock());
-        if let Some(client) = last.as_ref().filter(|client| client.name == *name).cloned() {
-            return Ok((valid, client));
+        self.admit(&valid.token.client)
+    }
+
+    /// Counts the connection for a client that has proved its name.
+    fn admit(&self, name: &Name) -> ApiResult<Client> {
+        let mut last = self.last_client.lock();
+        if let Some(client) = last.as_ref().filter(|client| client.name == *name) {
+            return Ok(client.clone());
         }
         let caller = Caller::Application(name.clone());
         self.connection.count_for(&caller)?;
         let sender = Sender::new(self.service.sender_for(caller, self.connection.clone()));
-        let client = last.insert(Client { name: name.clone(), sender }).clone();
-        Ok((valid, client))
+        Ok(last.insert(Client { name: name.clone(), sender }).clone())
     }
 
     /// The key that the caller has proved in the handshake.
@@ -80,14 +83,10 @@ impl ThisConnection {
     }
 }
 
-fn login(valid: ValidToken) -> Login {
-    Login { seconds_left: valid.seconds_left(), token: valid.token }
-}
-
 impl Member for ThisConnection {
     fn authenticate<'a>(&'a self, token: Option<&'a str>) -> BoxFuture<'a, ApiResult<Client>> {
         Box::pin(async move {
-            let (_, client) = self.accept(token).await?;
+            let client = self.accept(token).await?;
             let is_large = matches!(*self.body.lock(), Body::Large);
             if is_large {
                 let _turn = self.large_bodies.wait_for_turn(&client.name).boxed().await?;
@@ -97,33 +96,23 @@ impl Member for ThisConnection {
         })
     }
 
-    fn log_in<'a>(&'a self, proof: Proof<'a>) -> BoxFuture<'a, ApiResult<(TokenText, Login)>> {
+    fn log_in<'a>(&'a self, proof: LoginProof<'a>) -> BoxFuture<'a, ApiResult<(Client, Issuing<'a>)>> {
         Box::pin(async move {
-            let tokens = self.service.access_tokens();
-            let (text, valid) = match proof {
-                Proof::Jwt { role, jwt } => tokens.log_in_by_jwt(role, jwt).await?,
-                Proof::Certificate => {
-                    let text =
-                        "the connection has no usable client certificate: see 'keyraft client add --help'";
-                    let tls = self.tls_key().ok_or_else(|| ApiError::new(FailureKind::Forbidden, text))?;
-                    tokens.log_in_by_certificate(tls).await?
-                }
-            };
-            Ok((text, login(valid)))
+            let (name, issuing) = self.service.access_tokens().log_in(proof, self.tls_key()).await?;
+            Ok((self.admit(&name)?, issuing))
         })
     }
 
-    fn look_up<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<Login>> {
-        Box::pin(async move { self.accept(Some(token)).await.map(|(valid, _)| login(valid)) })
+    fn look_up<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<ValidToken>> {
+        self.service.access_tokens().authenticate(token).boxed()
     }
 
     fn renew<'a>(
         &'a self,
         token: &'a str,
         increment_seconds: Option<u64>,
-    ) -> BoxFuture<'a, ApiResult<Login>> {
-        let renewed = self.service.access_tokens().renew(token, increment_seconds, self.tls_key());
-        renewed.map(|renewed| renewed.map(login)).boxed()
+    ) -> BoxFuture<'a, ApiResult<ValidToken>> {
+        self.service.access_tokens().renew(token, increment_seconds, self.tls_key())
     }
 
     fn revoke<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<()>> {

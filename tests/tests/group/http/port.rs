@@ -232,6 +232,8 @@ async fn check_quotas(http: &HttpGroup, shop: &str, bank: &str) {
         "it has given way"
     );
     http.client(0, bank).get("transit/keys/orders").assert_error(429, "1 connections of client 'bank'");
+    http.client(0, "").with_certificate(http.path("bank")).post("auth/cert/login", json!({})).expect(429);
+    assert_eq!(run_json(http, "client list-tokens bank").await["tokens"].as_array().map(Vec::len), Some(1));
     encrypt(&mut http.client(0, shop));
     assert_eq!(busy.send("{}").expect("is answered").0, 200);
 

@@ -177,6 +177,32 @@ impl AccessToken {
     }
 }
 
+/// A token that a member has found valid.
+#[derive(Clone, Debug)]
+pub struct ValidToken {
+    pub token: AccessToken,
+    /// The group's time at that moment.
+    pub now: UnixMillis,
+}
+
+impl ValidToken {
+    /// The seconds until it expires, rounded up, because clients take 0 for a token without an end.
+    pub fn seconds_left(&self) -> u64 {
+        self.token.expires.0.saturating_sub(self.now.0).div_ceil(1000)
+    }
+}
+
+/// What a caller logs in with.
+#[derive(Clone, Copy)]
+pub enum LoginProof<'a> {
+    Jwt {
+        role: &'a str,
+        jwt: &'a str,
+    },
+    /// The client certificate of its connection.
+    Certificate,
+}
+
 fn after(time: UnixMillis, seconds: u64) -> UnixMillis {
     UnixMillis(time.0.saturating_add(seconds.saturating_mul(1000)))
 }
