@@ -161,12 +161,8 @@ impl Server {
         origin: Origin,
         unidentified: ConnectionSlot,
     ) {
-        let shutdown = self.shutdown.child_token();
-        let opened = tokio::select! {
-            opened = timeout(limits::CONNECT, self.open_tls(config, stream, &origin)) => opened,
-            () = unidentified.evicted() => return,
-            () = shutdown.cancelled() => return,
-        };
+        let opening = timeout(limits::CONNECT, self.open_tls(config, stream, &origin));
+        let Some(opened) = self.finish_handshake(&unidentified, opening).await else { return };
         drop(unidentified);
         match opened {
             Ok(Some((stream, Channel::Slot, peer @ Peer { caller: Caller::Application(_), .. }))) => {
@@ -242,8 +238,7 @@ impl Server {
         origin: Origin,
         unidentified: ConnectionSlot,
     ) {
-        let shutdown = self.shutdown.child_token();
-        let opened = async {
+        let opening = async {
             let credentials = stream.peer_cred();
             let (mut reader, mut writer) = tokio::io::split(stream);
             let theirs = self.read_hello(&mut reader).await.ok()?;
@@ -257,13 +252,9 @@ impl Server {
             let (origin, codec) = (origin.clone(), Codec::new(theirs.release.newest_level));
             Some((reader, writer, theirs.channel, Peer { caller, subject: None, origin, slot, codec }))
         };
-        let opened = tokio::select! {
-            opened = timeout(limits::CONNECT, opened) => opened.ok().flatten(),
-            () = unidentified.evicted() => return,
-            () = shutdown.cancelled() => return,
-        };
+        let opened = self.finish_handshake(&unidentified, timeout(limits::CONNECT, opening)).await;
         drop(unidentified);
-        let Some((reader, writer, channel, peer)) = opened else { return };
+        let Some(Ok(Some((reader, writer, channel, peer)))) = opened else { return };
         if channel == Channel::Slot {
             let socket = reader.unsplit(writer).into_std().and_then(|stream| SlotSocket::new(stream, None));
             return slot_server::serve(self, socket, peer).await;

@@ -1,5 +1,6 @@
 //! The member, as the translation reaches it through one connection.
 
+use super::HttpPort;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_core::domain::{CertificateUse, Fingerprint, LoginProof, Name, ValidToken};
@@ -11,7 +12,7 @@ use keyraft_protocol::{ApiError, ApiResult, FailureKind};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedRwLockReadGuard, OwnedSemaphorePermit, RwLock, Semaphore};
 
 /// Each connection may have a body of this size. Longer ones, and those of unknown length, take turns.
 const SMALL_BODY_MAX_BYTES: u64 = 64 * 1024;
@@ -27,6 +28,9 @@ pub(super) struct ThisConnection {
     /// The client of the latest valid token. It only saves the next request from building another sender.
     last_client: Mutex<Option<Client>>,
     body: Mutex<Body>,
+    port_in_progress: Arc<RwLock<()>>,
+    /// Held from the admission of a request's client until its answer is sent.
+    in_progress: Mutex<Option<OwnedRwLockReadGuard<()>>>,
 }
 
 /// The body of the request in progress.
@@ -37,11 +41,13 @@ enum Body {
 }
 
 impl ThisConnection {
-    pub fn new(service: Service, connection: Arc<HttpConnection>, large_bodies: Arc<LargeBodies>) -> Self {
+    pub fn new(service: Service, connection: Arc<HttpConnection>, port: &HttpPort) -> Self {
         Self {
             service,
             connection,
-            large_bodies,
+            large_bodies: port.large_bodies.clone(),
+            port_in_progress: port.in_progress.clone(),
+            in_progress: Mutex::default(),
             last_client: Mutex::default(),
             body: Mutex::new(Body::Small),
         }
@@ -53,6 +59,7 @@ impl ThisConnection {
 
     pub fn end_request(&self) {
         *self.body.lock() = Body::Small;
+        *self.in_progress.lock() = None;
     }
 
     /// Checks a token, and admits its client.
@@ -64,8 +71,10 @@ impl ThisConnection {
         self.admit(&valid.token.client)
     }
 
-    /// Counts the connection for a client that has proved its name.
+    /// Counts the request and the connection for a client that has proved its name.
     fn admit(&self, name: &Name) -> ApiResult<Client> {
+        let stopping = |_| ApiError::new(FailureKind::Stopping, "nothing was done, because the member is stopping");
+        *self.in_progress.lock() = Some(self.port_in_progress.clone().try_read_owned().map_err(stopping)?);
         let mut last = self.last_client.lock();
         if let Some(client) = last.as_ref().filter(|client| client.name == *name) {
             return Ok(client.clone());

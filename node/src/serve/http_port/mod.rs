@@ -44,22 +44,27 @@ const DRAIN_MAX: Duration = Duration::from_secs(5);
 pub(super) struct HttpPort {
     sessions: Arc<Sessions>,
     large_bodies: Arc<LargeBodies>,
-    /// Each request in progress is a reader.
-    in_progress: RwLock<()>,
+    /// Each request of a client is a reader. That of a stranger is none, or anybody could hold up a member that stops.
+    in_progress: Arc<RwLock<()>>,
 }
 
 impl HttpPort {
     /// Waits for the requests in progress, and refuses new ones until the result is dropped. A change needs the whole
     /// member, and its client knows no other one at which it could repeat it.
     pub async fn drain(&self) -> Option<RwLockWriteGuard<'_, ()>> {
-        tokio::time::timeout(DRAIN_MAX, self.in_progress.write()).await.ok()
+        let drained = tokio::time::timeout(DRAIN_MAX, self.in_progress.write()).await.ok();
+        if drained.is_none() {
+            let code = Event::TaskNotStopped.code();
+            tracing::warn!(code, "HTTP requests have not ended within {DRAIN_MAX:?}, and are cut off");
+        }
+        drained
     }
 }
 
 impl HttpServer for HttpPort {
     fn serve(&self, service: &Service, connection: Arc<HttpConnection>, pipe: &mut dyn Pipe) {
         let member =
-            Arc::new(ThisConnection::new(service.clone(), connection.clone(), self.large_bodies.clone()));
+            Arc::new(ThisConnection::new(service.clone(), connection.clone(), self));
         let translation = Connection::new(member.clone(), self.sessions.clone());
         let progress = Progress::default();
         let requests = Requests {
@@ -117,8 +122,7 @@ impl Requests<'_> {
         // A client that waits for `100 Continue` does not send a refused body.
         let is_skippable = length <= SKIPPED_BODY_MAX_BYTES && !request.headers().contains_key(EXPECT);
         let request = request.map(|body| self.progress.begin_request(body));
-        let in_progress = self.port.in_progress.try_read();
-        let is_open = in_progress.is_ok() && self.connection.begin_request();
+        let is_open = self.port.in_progress.try_read().is_ok() && self.connection.begin_request();
         let mut response = if is_open {
             self.member.begin_request(length);
             let answer = AssertUnwindSafe(async { self.translation.answer(request).await }).catch_unwind();

@@ -116,7 +116,8 @@ async fn requests_are_limited_counted_and_recorded() {
     check_audit_log(&http, &shop).await;
     check_quotas(&http, &shop, &bank).await;
 
-    // A member that stops finishes the change in progress, and does not wait for idle connections.
+    // A member that stops finishes the change in progress, and waits neither for idle connections nor for the body of a
+    // stranger.
     let mut idle = http.client(0, &shop);
     encrypt(&mut idle);
     let mut probe = http.client(0, "");
@@ -124,6 +125,9 @@ async fn requests_are_limited_counted_and_recorded() {
     let head =
         format!("POST /v1/transit/keys/last HTTP/1.1\r\nX-Vault-Token: {shop}\r\nExpect: 100-continue\r\n");
     assert_eq!(changing.send(&format!("{head}Content-Length: 2\r\n\r\n")).expect("is answered").0, 100);
+    let mut stranger = probe.connect().expect("connects");
+    let login = "POST /v1/auth/jwt/login HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n";
+    assert_eq!(stranger.send(login).expect("is answered").0, 100);
     let change = std::thread::spawn(move || {
         while probe.get("sys/health").status == 200 {
             std::thread::sleep(keyraft_tests::POLL_INTERVAL);

@@ -39,6 +39,20 @@ impl Server {
         slot
     }
 
+    /// The result of a handshake. None if the connection has given way to a newer one, or the listener stops.
+    pub(super) async fn finish_handshake<T>(
+        &self,
+        unidentified: &ConnectionSlot,
+        handshake: impl Future<Output = T>,
+    ) -> Option<T> {
+        let stopping = self.shutdown.child_token();
+        tokio::select! {
+            result = handshake => Some(result),
+            () = unidentified.evicted() => None,
+            () = stopping.cancelled() => None,
+        }
+    }
+
     /// Counts the connection among those of the caller's kind.
     pub(super) fn count(
         &self,

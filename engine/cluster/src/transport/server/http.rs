@@ -129,12 +129,8 @@ impl Server {
         unidentified: ConnectionSlot,
     ) {
         let stopping = self.shutdown.child_token();
-        let accepted = tokio::select! {
-            accepted = acceptor.accept(stream, &origin) => accepted,
-            () = unidentified.evicted() => return,
-            () = stopping.cancelled() => return,
-        };
-        let (Some(stream), Some(serve)) = (accepted, self.http.clone()) else { return };
+        let accepted = self.finish_handshake(&unidentified, acceptor.accept(stream, &origin)).await;
+        let (Some(stream), Some(serve)) = (accepted.flatten(), self.http.clone()) else { return };
         let (stream, session) = stream.into_inner();
         let socket = match stream.into_std().and_then(|stream| SlotSocket::new(stream, None)) {
             Ok(socket) => socket,

@@ -91,17 +91,12 @@ impl Server {
         origin: Origin,
         unidentified: ConnectionSlot,
     ) {
-        let shutdown = self.shutdown.child_token();
-        let opened = tokio::select! {
-            opened = self.open_kmip(&acceptor, stream, &origin) => opened,
-            () = unidentified.evicted() => return,
-            () = shutdown.cancelled() => return,
-        };
+        let opened = self.finish_handshake(&unidentified, self.open_kmip(&acceptor, stream, &origin)).await;
         drop(unidentified);
-        let Some((mut stream, connection, slot)) = opened else { return };
+        let Some((mut stream, connection, slot)) = opened.flatten() else { return };
         self.handler.opened(connection.id, &connection.caller, false);
         let stopped = async {
-            shutdown.cancelled().await;
+            self.shutdown.child_token().cancelled().await;
             sleep(limits::CLOSE_GRACE).await;
         };
         let answering =
