@@ -60,7 +60,7 @@ static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
 /// connections and waits for their tasks. If the identity is invalid ([`Identity::check`]), logs this and
 /// returns immediately.
 pub async fn serve_tcp(
-    mut listener: TcpListeners,
+    TcpListeners { own, ports, http }: TcpListeners,
     identity: Identity,
     hello: Hello,
     handler: Arc<dyn Handler>,
@@ -77,10 +77,10 @@ pub async fn serve_tcp(
     };
     let caller_limits = CallerLimits::new(Ports::Network, open_files_limit());
     let server = Server::new(handler, hello, identity.envelope_keys, shutdown, caller_limits);
-    let server = Arc::new(Server { http: listener.http.take(), ..server });
-    let other_ports = std::mem::take(&mut listener.ports).into_iter().map(|port| port.serve(server.clone()));
+    let server = Arc::new(Server { http, ..server });
+    let other_ports = ports.into_iter().map(|port| port.serve(server.clone()));
     let other_ports = futures::future::join_all(other_ports);
-    let own_port = accept_all(server.clone(), listener, move |server, stream, origin, slot| {
+    let own_port = accept_all(server.clone(), own, move |server, stream, origin, slot| {
         server.serve_stream(config.clone(), stream, origin, slot).boxed()
     });
     tokio::join!(server.with_keepalives(own_port), other_ports);

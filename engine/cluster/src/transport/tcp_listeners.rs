@@ -1,4 +1,4 @@
-//! Listens at a member's own address and at its virtual addresses, with one port and common limits of connections.
+//! Listens at a member's own address and at its virtual addresses, with the same ports and common limits of connections.
 
 use super::connection_limits::Origin;
 use super::listener::Listener;
@@ -20,38 +20,58 @@ type ByAddress = BTreeMap<IpAddr, Arc<TcpListener>>;
 
 /// All TCP listeners of a member.
 pub struct TcpListeners {
-    own: TcpListener,
-    others: watch::Sender<ByAddress>,
+    pub(super) own: PortSockets,
     /// The KMIP port and the HTTP port, which share the limits of connections.
     pub ports: Vec<PortListener>,
     /// The protocol of the HTTP port.
     pub http: Option<ServeHttp>,
 }
 
+/// The listeners with one port number: at its configured address, and at the virtual addresses.
+pub(super) struct PortSockets {
+    own: TcpListener,
+    others: watch::Sender<ByAddress>,
+}
+
 /// Opens and closes the listeners at virtual addresses.
-pub struct VirtualListeners {
+pub struct VirtualListeners(Vec<VirtualPort>);
+
+struct VirtualPort {
     own: SocketAddr,
-    /// True if the member's own listener is an IPv6 socket that also accepts IPv4.
+    /// True if the port's own listener is an IPv6 socket that also accepts IPv4.
     is_dual_stack: bool,
     listeners: watch::Sender<ByAddress>,
 }
 
+impl From<TcpListener> for PortSockets {
+    fn from(own: TcpListener) -> Self {
+        Self { own, others: watch::Sender::default() }
+    }
+}
+
 impl From<TcpListener> for TcpListeners {
     fn from(own: TcpListener) -> Self {
-        Self { own, others: watch::Sender::default(), ports: Vec::new(), http: None }
+        Self { own: own.into(), ports: Vec::new(), http: None }
     }
 }
 
 impl TcpListeners {
-    /// The handle that adds virtual addresses to these listeners.
+    /// The handle that adds virtual addresses to these listeners. It leaves out a port that an operator has confined to
+    /// another address than the member's, such as that of the loopback interface.
     pub fn virtual_listeners(&self) -> io::Result<VirtualListeners> {
-        let own = self.own.local_addr()?;
-        let is_dual_stack = own.is_ipv6() && !sockopt::ipv6_v6only(&self.own)?;
-        Ok(VirtualListeners { own, is_dual_stack, listeners: self.others.clone() })
+        let (member, mut ports) = (self.own.own.local_addr()?.ip(), Vec::new());
+        for sockets in self.ports.iter().map(|port| &port.sockets).chain([&self.own]) {
+            let own = sockets.own.local_addr()?;
+            if own.ip() == member || own.ip().is_unspecified() {
+                let is_dual_stack = own.is_ipv6() && !sockopt::ipv6_v6only(&sockets.own)?;
+                ports.push(VirtualPort { own, is_dual_stack, listeners: sockets.others.clone() });
+            }
+        }
+        Ok(VirtualListeners(ports))
     }
 }
 
-impl Listener for TcpListeners {
+impl Listener for PortSockets {
     type Stream = TcpStream;
     fn next(&self) -> BoxFuture<'_, io::Result<(TcpStream, Origin)>> {
         async {
@@ -71,8 +91,26 @@ impl Listener for TcpListeners {
 }
 
 impl VirtualListeners {
-    /// Listens at an address, also before the machine has it. Does nothing if a listener already covers it.
+    /// Listens at an address, also before the machine has it.
     pub fn listen(&self, ip: IpAddr) -> io::Result<()> {
+        self.0.iter().try_for_each(|port| port.listen(ip))
+    }
+
+    /// Closes the listeners at all other addresses.
+    pub fn retain(&self, is_kept: impl Fn(IpAddr) -> bool) {
+        for port in &self.0 {
+            port.listeners.send_if_modified(|listeners| {
+                let before = listeners.len();
+                listeners.retain(|ip, _| is_kept(*ip));
+                listeners.len() != before
+            });
+        }
+    }
+}
+
+impl VirtualPort {
+    /// Does nothing if a listener already covers the address.
+    fn listen(&self, ip: IpAddr) -> io::Result<()> {
         let is_covered =
             self.own.ip().is_unspecified() && (self.is_dual_stack || self.own.is_ipv4() == ip.is_ipv4());
         if is_covered || self.listeners.borrow().contains_key(&ip) {
@@ -83,15 +121,6 @@ impl VirtualListeners {
             .map_err(|error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}")))?;
         self.listeners.send_modify(|listeners| drop(listeners.insert(ip, Arc::new(listener))));
         Ok(())
-    }
-
-    /// Closes the listeners at all other addresses.
-    pub fn retain(&self, is_kept: impl Fn(IpAddr) -> bool) {
-        self.listeners.send_if_modified(|listeners| {
-            let before = listeners.len();
-            listeners.retain(|ip, _| is_kept(*ip));
-            listeners.len() != before
-        });
     }
 }
 

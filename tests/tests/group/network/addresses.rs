@@ -3,10 +3,11 @@
 use keyraft_core::domain::{VirtualAddress, WithoutQuorum};
 use keyraft_engine::addresses::AddressHost;
 use keyraft_node::addresses::LinuxHost;
+use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
 use keyraft_tests::address_listener::AddressListener;
-use keyraft_tests::clients::add_client;
-use keyraft_tests::commands::{make_primary, remove_member, wait_until_selected};
+use keyraft_tests::clients::{add_client, check_success, finish};
+use keyraft_tests::commands::{make_primary, remove_member, run, wait_until_selected};
 use keyraft_tests::logs::wait_logged;
 use keyraft_tests::network::{Network, PORT};
 use keyraft_tests::signers::{Signers, set_members};
@@ -31,6 +32,7 @@ struct Site {
 
 impl Site {
     /// The first member listens on all IPv4 addresses, the second on its own, and the third on all addresses.
+    /// So do their HTTP ports, except that the third is confined to loopback.
     /// None if the test is skipped, because it lacks root.
     async fn form() -> Option<Self> {
         root("virtual addresses").then_some(())?;
@@ -39,6 +41,9 @@ impl Site {
         for (index, wildcard) in [(0, "0.0.0.0"), (2, "[::]")] {
             group.members[index]
                 .edit_config("listen = ", &format!("listen = \"{wildcard}:{PORT}\"\nadvertise = "));
+        }
+        for (member, ip) in group.members.iter().zip(["0.0.0.0", "10.77.0.2", "127.0.0.1"]) {
+            member.edit_config("[token]", &format!("http = '{ip}:8200'\n[token]"));
         }
         group.create_group().await;
         let listener = AddressListener::start(&network, &[V4, V6]);
@@ -67,6 +72,14 @@ impl Site {
             application.wait_for_signatures().await;
             println!("  the longest pause: {:?}", application.longest_pause());
         }
+    }
+
+    /// Asks the HTTP port at a virtual address, which its certificate has to name.
+    fn http_health(&self, ip: &str) -> Result<String, String> {
+        let url = format!("https://{}/v1/sys/health", SocketAddr::new(ip.parse().expect("an address"), 8200));
+        let mut curl = self.network.command("curl".as_ref());
+        curl.args(["-sSf", "--noproxy", "*", &url, "--cacert"]).arg(self.group.path("port-ca.pem"));
+        finish(curl).and_then(check_success).map(|output| output.text())
     }
 
     async fn wait_for_log(&self, index: usize, text: &str) {
@@ -177,9 +190,13 @@ async fn address_is_given_up_without_a_quorum_unless_it_may_be_taken() {
     tokio::join!(site.add(V4, "--order m3,m1,m2 --without-quorum take"), site.add(V6, "--order m2,m3"));
     site.start_applications(&[V4]).await;
     site.expect("the start", 0, 1).await;
+    let authority = run(&site.group, 0, "client authority --http", Exit::Done).await;
+    std::fs::write(site.group.path("port-ca.pem"), authority).expect("writes");
+    eventually(async || site.http_health(V4).and_then(|_| site.http_health(V6))).await;
     site.group.kill(0);
     site.group.kill(2);
     site.expect("the loss of the quorum", 1, None).await;
+    eventually(async || site.http_health(V4)).await;
     let list = site.group.run(1, &["address", "list"]).await.text();
     assert!(list.contains("10.77.0.100/24 at m2: it has no quorum"), "{list}");
 
@@ -188,6 +205,7 @@ async fn address_is_given_up_without_a_quorum_unless_it_may_be_taken() {
     site.expect("the return of the quorum", 1, 1).await;
     site.group.kill(1);
     site.expect("the loss of the last active member", 2, None).await;
+    assert!(site.http_health(V4).is_err_and(|why| why.contains("ended with 7")), "the port is not confined");
     site.finish();
 }
 

@@ -11,6 +11,7 @@ pub use certificate::PortCertificate;
 use super::{Server, accept_all};
 use crate::blocking::spawn_blocking;
 use crate::transport::connection_limits::{ConnectionSlot, Origin};
+use crate::transport::tcp_listeners::{PortSockets, bind_tcp};
 use futures::future::BoxFuture;
 use keyraft_client::CallError;
 use keyraft_client::failover::{Attempt, AttemptResult, ClientOptions, GroupClient, Io};
@@ -21,7 +22,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
 /// The protocol of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
@@ -61,7 +62,7 @@ pub struct PortConfig {
 
 /// An open port.
 pub struct PortListener {
-    listener: TcpListener,
+    pub(in crate::transport) sockets: PortSockets,
     acceptor: Arc<Acceptor>,
 }
 
@@ -71,7 +72,7 @@ impl PortListener {
         let (address, config) = (config.listen, config.clone());
         let certificate = spawn_blocking(|| PortCertificate::open(config)).await??;
         let acceptor = Acceptor::new(certificate.into()).map_err(io::Error::other)?.into();
-        Ok(Self { listener: crate::transport::bind_tcp(address).await?, acceptor })
+        Ok(Self { sockets: bind_tcp(address).await?.into(), acceptor })
     }
 
     /// What the port presents.
@@ -81,8 +82,8 @@ impl PortListener {
 
     /// Serves clients until the server stops.
     pub(super) async fn serve(self, server: Arc<Server>) {
-        let Self { listener, acceptor } = self;
-        accept_all(server, listener, move |server, stream, origin, slot| {
+        let Self { sockets, acceptor } = self;
+        accept_all(server, sockets, move |server, stream, origin, slot| {
             server.serve_port(acceptor.clone(), stream, origin, slot)
         })
         .await;
