@@ -219,17 +219,18 @@ impl State {
     }
 
     /// A content that expires is never kept. But the permanent one that it has replaced stays for the rest of its time, as the
-    /// deleted value, if there is room.
+    /// deleted value, if there is room. An older one cannot take its place if it would bring back outdated metadata.
     fn keep_replaced_content(&mut self, expiring: KeptObject) {
+        let is_current = self.earlier.newest_has_metadata_of(expiring.content.object);
         let Some(last) = self.earlier.take_newest(expiring.content.object) else { return };
         let (mut table, keep_ms) = (self.deleted.kept.clone(), self.earlier_left_ms_of(&last));
         match table.admit(KeptObject { content: last.content, bytes: last.bytes, keep_ms, ..expiring }, true)
         {
-            Ok(evicted) => {
+            Ok(evicted) if is_current => {
                 self.deleted.kept = table;
                 evicted.into_iter().for_each(|id| self.earlier.forget(id));
             }
-            Err(_) => self.earlier.forget(last.content.object),
+            _ => self.earlier.forget(last.content.object),
         }
         self.deleted.marks.expired = self.applied;
     }

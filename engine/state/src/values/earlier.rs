@@ -37,13 +37,15 @@ pub struct EarlierContent {
     /// The timer at its first step after the replacement.
     began_ms: Option<u64>,
     retention: Retention,
+    /// That of its value when it was replaced.
+    hiding: Hiding,
 }
 
 impl EarlierContent {
     fn new((old, bytes): (DataObject, u32), replaced: LogIndex, retention: Retention) -> Self {
-        let DataObject { content, partition, index: written, version, .. } = old;
+        let DataObject { content, partition, index: written, version, hiding, .. } = old;
         let value = content.object;
-        Self { content, version, written, replaced, bytes, value, partition, began_ms: None, retention }
+        Self { content, version, written, replaced, bytes, value, partition, began_ms: None, retention, hiding }
     }
 }
 
@@ -261,12 +263,18 @@ impl EarlierContents {
         self.hand_over(from.object, to, self.version_of(from), self.hiding_of(from.object));
     }
 
+    /// True if a value has had only puts since its newest earlier content. Otherwise the envelope of that content lacks later
+    /// settings and deletions. A put raises the versions of the value and of its envelope alike, and an edit only the latter.
+    pub(crate) fn newest_has_metadata_of(&self, value: ObjectId) -> bool {
+        let newest = self.of(value).next_back();
+        newest.is_some_and(|row| row.content.object == value && self.version_of(row.content) == row.version)
+    }
+
     /// Takes out the newest earlier content of a value, which continues that value.
     pub(crate) fn take_newest(&mut self, value: ObjectId) -> Option<EarlierContent> {
         let newest = *self.of(value).next_back()?;
         self.remove(newest.content);
-        let hiding = if newest.retention == Retention::Pinned { Hiding::Hidden } else { Hiding::Never };
-        self.hand_over(value, newest.content, newest.version, hiding);
+        self.hand_over(value, newest.content, newest.version, newest.hiding);
         Some(newest)
     }
 

@@ -76,6 +76,25 @@ fn hidden_value_stays_hidden_through_a_deletion_and_a_restore() {
 }
 
 #[test]
+fn expired_secret_is_kept_only_with_its_last_metadata() {
+    let due = Hiding::At(UnixMillis(9));
+    // The third version is deleted, will be deleted, or is destroyed. The envelope of the second lacks the first one's deletion.
+    for (hiding, kept, expected) in [
+        (Hiding::Hidden, &[(3, Pinned), (2, Lasting), (1, Pinned)][..], Some((6, Hiding::Hidden))),
+        (due, &[(3, Pinned), (2, Lasting), (1, Pinned)][..], Some((6, due))),
+        (Hiding::Hidden, &[(2, Lasting), (1, Pinned)][..], None),
+    ] {
+        let mut state = secret();
+        edit(&mut state, edited(6, 3, hiding, &[(2, Lasting), (1, Pinned)]));
+        edit(&mut state, EditedValue { expiry: Expiry::After(1000), ..edited(7, 4, Hiding::Never, kept) });
+        let leases = vec![(ValueLeaseId(1), state.applied())];
+        run(&mut state, |_| Command::ExpireLeases(UnixMillis(1), leases));
+        let found = state.deleted().kept(ID).map(|row| (row.content.version.0, state.earlier().hiding_of(ID)));
+        assert_eq!((found, earlier(&state, ID).len()), (expected, if expected.is_some() { 2 } else { 0 }));
+    }
+}
+
+#[test]
 fn expiry_hides_a_value_and_overtakes_a_transaction_that_has_found_it() {
     let mut state = group();
     edit(&mut state, edited(1, 1, Hiding::At(UnixMillis(9)), &[]));
