@@ -99,11 +99,11 @@ pub(super) async fn list(session: &Session, folder: &str, fields: &mut Fields<'_
     reply_to_read(Reply::keys(&Vec::from_iter(keys)).ok(), page.is_confirmed)
 }
 
-/// The mount has only its defaults, which a client may set again.
+/// The mount has only its defaults, which a client may set again. For `max_versions`, 0 means the default too.
 pub(super) fn configure_mount(verb: Verb, fields: &mut Fields<'_>) -> Result<Reply> {
     match verb {
         Verb::Read => Ok(Reply::data(&json!({
-            "cas_required": false, "delete_version_after": format::duration(0), "max_versions": 0,
+            "cas_required": false, "delete_version_after": format::duration(0), "max_versions": VALUE_VERSIONS_MAX,
             "metadata_cas_required": false,
         }))),
         Verb::Write => {

@@ -205,6 +205,12 @@ def versions_of_metadata(request, openbao, keyraft):
     data_of(openbao).pop("current_metadata_version", None)
 
 
+@adjustment("settings of all secrets")
+def default_of_max_versions(request, openbao, keyraft):
+    if request.route == "secret/config" and data_of(openbao).get("max_versions") == 0:
+        set_field(openbao, "max_versions", 10)
+
+
 @adjustment("policies")
 def policies(request, openbao, keyraft):
     for fields in token_fields(request, openbao):

@@ -148,6 +148,8 @@ async fn secret_has_versions_metadata_and_folders() {
         client.post(&format!("secret/{path}"), body).assert_error(400, reason);
     }
     client.send("PATCH", "secret/data/e", &[], r#"{"data": {}}"#).expect(415);
+    client.post("secret/config", json!({ "max_versions": 10 })).expect(204);
+    assert_eq!(client.get("secret/config").data()["max_versions"], 10);
     client.get("secret/destroy/e").expect(405);
     client.get("secret/e").assert_error(404, "KV version 2");
 }
