@@ -113,6 +113,32 @@ impl Quorum {
         }
     }
 
+    /// Makes a change, unless this member has been without a primary for longer than two elections can explain.
+    pub async fn fail_after_lost_quorum<T>(&self, change: impl Future<Output = ApiResult<T>>) -> ApiResult<T> {
+        let limit = limits::QUORUM_WAIT + 2 * self.cx.consensus.election_time();
+        let is_lost = || {
+            let since = *self.silent_since.lock();
+            since.is_some_and(|since| self.cx.clock.now() >= since + limit) && !self.cx.has_primary_contact()
+        };
+        let loss = async {
+            while !is_lost() {
+                tokio::time::sleep(limits::RETRY_PAUSE).await;
+            }
+        };
+        let (kind, outcome) = if is_lost() {
+            (FailureKind::NoQuorum, "was not made")
+        } else {
+            tokio::select! {
+                biased;
+                result = change => return result,
+                () = loss => (FailureKind::Deadline, "may still happen"),
+            }
+        };
+        let member = self.cx.named(self.cx.me);
+        let text = format!("{member} has reached no quorum for {limit:?}, and the change {outcome}: see 'keyraft status'");
+        Err(ApiError::new(kind, text))
+    }
+
     /// Waits until this member's state has everything that was acknowledged before this call.
     pub async fn wait_confirmed_index(&self) -> ApiResult<LogIndex> {
         self.cx.check_own_history()?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, FutureExt, ready};
 use keyraft_core::domain::Name;
 use keyraft_protocol::frames::blocking::Pipe;
-use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, Request};
+use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, InDoubt, Request};
 
 use super::Service;
 use crate::transport::{Caller, HttpConnection, ServeHttp, ThisMember};
@@ -50,8 +50,13 @@ impl Service {
             {
                 return ready(result).boxed();
             }
-            let failover = failover.clone();
-            async move { failover.send_within(keyraft_core::limits::OVERALL, request).await }.boxed()
+            let (failover, quorum) = (failover.clone(), service.0.quorum.clone());
+            Box::pin(async move {
+                let is_change = request.in_doubt() != InDoubt::Nothing;
+                let answer = failover.send_within(keyraft_core::limits::OVERALL, request);
+                // Its client holds a thread for each request, and can repeat it through a load balancer.
+                if is_change { quorum.fail_after_lost_quorum(answer).await } else { answer.await }
+            })
         }
     }
 

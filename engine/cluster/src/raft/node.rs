@@ -174,6 +174,11 @@ impl Consensus {
         }
     }
 
+    /// About how long the replacement of a silent leader takes at most, if no vote is split.
+    pub fn election_time(&self) -> Duration {
+        2 * self.inner.lease
+    }
+
     /// The replicated state.
     pub fn state(&self) -> &Arc<AppliedState> {
         self.inner.snapshot_store.state()

@@ -308,6 +308,12 @@ async fn every_member_serves_until_the_last_one() {
     new.get("sys/health").expect(200);
     // With a wait for a quorum in each of them, these would exceed the time of the test.
     (0..500).for_each(|_| drop(encrypt(&mut new)));
+    // The first change waits for an election, and the others know that none has come.
+    new.post("secret/data/late", json!({ "data": {} })).assert_error(503, "has reached no quorum");
+    new.post("secret/data/late", json!({ "data": {} })).assert_error(503, "the change was not made");
+    for path in ["transit/keys/late", "transit/keys/orders/rotate"] {
+        new.post(path, json!({})).assert_error(503, "quorum");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
