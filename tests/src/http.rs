@@ -47,7 +47,7 @@ impl HttpGroup {
         }
         group.start_prepared(replication(), false).await;
         let http = Self { group, ports };
-        let authority = run(&http, 0, "client authority --kmip", Exit::Done).await;
+        let authority = run(&http, 0, "client authority --http", Exit::Done).await;
         std::fs::write(http.authority(), authority).expect("writes the CA");
         http
     }

@@ -99,6 +99,8 @@ async fn check_handshakes(http: &HttpGroup) {
         shell(http, &format!("{connect} {options} </dev/null")).expect_err(options);
         wait_for_event(http, 0, Event::PortHandshakeFailed, why).await;
     }
+    shell(http, &connect.replace("-CAfile port-ca.pem", "</dev/null")).expect_err("lacks the CA");
+    wait_for_event(http, 0, Event::PortHandshakeFailed, "'keyraft client authority --http'").await;
     let (mut plain, mut answer) = (TcpStream::connect(("127.0.0.1", port)).expect("connects"), String::new());
     plain.write_all(format_request("GET", "sys/health", "", "").as_bytes()).expect("sends");
     plain.read_to_string(&mut answer).expect("is answered");

@@ -94,7 +94,7 @@ impl Acceptor {
     fn log(&self, reason: &'static str, detail: &str, origin: &Origin) {
         if self.failures.should_log_for(&reason, origin.clone(), Clock.now()) {
             let kind = self.certificate.config().kind;
-            let why = format!("{} ({detail})", reason.replace(SETTING, kind.setting()));
+            let why = format!("{} ({detail})", reason.replace(PORT, &kind.to_string().to_lowercase()));
             info!(
                 code = Event::PortHandshakeFailed.code(), from = %origin, %why,
                 "a TLS handshake failed at the {kind} port"
@@ -103,8 +103,8 @@ impl Acceptor {
     }
 }
 
-/// Stands for [`PortKind::setting`] in a reason.
-const SETTING: &str = "{port}";
+/// Stands for `kmip` or `http` in a reason.
+const PORT: &str = "{port}";
 
 fn explain(error: &io::Error) -> &'static str {
     let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {
@@ -112,18 +112,18 @@ fn explain(error: &io::Error) -> &'static str {
     };
     match error {
         Error::PeerIncompatible(Lacks::SupportedVersionsExtensionRequired | Lacks::Tls12NotOfferedOrEnabled) => {
-            "the client offers no TLS version of this port. For TLS 1.2, set {port}_tls12 = true"
+            "the client offers no TLS version of this port. For TLS 1.2, set member.{port}_tls12 = true"
         }
         Error::PeerIncompatible(Lacks::Tls12NotOffered | Lacks::SignatureAlgorithmsExtensionRequired) => {
-            "the client's TLS version is too old. It needs TLS 1.3, or TLS 1.2 with {port}_tls12 = true"
+            "the client's TLS version is too old. It needs TLS 1.3, or TLS 1.2 with member.{port}_tls12 = true"
         }
         Error::PeerIncompatible(_) => {
             "there is no common cipher suite, curve or signature. The client needs ECDHE, AES-GCM or ChaCha20, and \
              the key type of the port's certificate"
         }
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
-            "the client does not trust the port's CA. Give it that of {port}_certificate, or else the output \
-             of 'keyraft client authority --kmip'"
+            "the client does not trust the port's CA. Give it that of member.{port}_certificate, or else the output \
+             of 'keyraft client authority --{port}'"
         }
         Error::AlertReceived(Alert::CertificateExpired) => {
             "the port's certificate has expired by the client's clock: see 'keyraft status'"
@@ -132,7 +132,7 @@ fn explain(error: &io::Error) -> &'static str {
         // Some clients send that alert of TLS 1.3 with other keys than the server expects.
         | Error::DecryptError => {
             "the client refuses the port's certificate. Check that it has the CA, and that the certificate has the \
-             host name that it uses ({port}_names)"
+             host name that it uses (member.{port}_names)"
         }
         Error::AlertReceived(_) => "the client ended it with an alert",
         Error::InvalidCertificate(_) => "the client's certificate cannot be used, or does not match its key",
