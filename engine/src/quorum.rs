@@ -114,7 +114,10 @@ impl Quorum {
     }
 
     /// Makes a change, unless this member has been without a primary for longer than two elections can explain.
-    pub async fn fail_after_lost_quorum<T>(&self, change: impl Future<Output = ApiResult<T>>) -> ApiResult<T> {
+    pub async fn fail_after_lost_quorum<T>(
+        &self,
+        change: impl Future<Output = ApiResult<T>>,
+    ) -> ApiResult<T> {
         let limit = limits::QUORUM_WAIT + 2 * self.cx.consensus.election_time();
         let is_lost = || {
             let since = *self.silent_since.lock();
@@ -135,7 +138,9 @@ impl Quorum {
             }
         };
         let member = self.cx.named(self.cx.me);
-        let text = format!("{member} has reached no quorum for {limit:?}, and the change {outcome}: see 'keyraft status'");
+        let text = format!(
+            "{member} has reached no quorum for {limit:?}, and the change {outcome}: see 'keyraft status'"
+        );
         Err(ApiError::new(kind, text))
     }
 

@@ -91,7 +91,8 @@ impl Caller<'_> {
         let (client, issuing) = self.member.log_in(proof).await.map_err(refusal)?;
         let own = client.name.to_string();
         if name.is_some_and(|name| name != own) {
-            let text = format!("the certificate is that of the client '{own}': give this as the name, or none");
+            let text =
+                format!("the certificate is that of the client '{own}': give this as the name, or none");
             return Err(Failure::bad_request(text));
         }
         self.check_namespace(client).await?;

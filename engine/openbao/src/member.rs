@@ -22,8 +22,11 @@ pub trait Member: Send + Sync {
     fn look_up<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<ValidToken>>;
 
     /// Lets a token last for this long from now, or by default for its lifetime.
-    fn renew<'a>(&'a self, token: &'a str, increment_seconds: Option<u64>)
-    -> BoxFuture<'a, ApiResult<ValidToken>>;
+    fn renew<'a>(
+        &'a self,
+        token: &'a str,
+        increment_seconds: Option<u64>,
+    ) -> BoxFuture<'a, ApiResult<ValidToken>>;
 
     /// Ends a token at all members.
     fn revoke<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<()>>;

@@ -29,8 +29,8 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{
-    AccessToken, Accessor, Fingerprint, HttpLoginChange, IsolatedService, IssuerKeys, KeyIssuer,
-    LoginProof, ManagementChange, Name, TokenChange, TokenLife, TokenOrigin, TokenText, ValidToken,
+    AccessToken, Accessor, Fingerprint, HttpLoginChange, IsolatedService, IssuerKeys, KeyIssuer, LoginProof,
+    ManagementChange, Name, TokenChange, TokenLife, TokenOrigin, TokenText, ValidToken,
 };
 use keyraft_core::events::Event;
 use keyraft_core::{escape, limits};

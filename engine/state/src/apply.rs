@@ -1,8 +1,8 @@
 //! Applies a command: dispatches it to the code for its kind, and checks what is common to all.
 
 use super::{
-    Applied, Author, Authorship, Command, CommandResult, Effects, PinChange, Rejection,
-    RequestContext, RequestState, State, malformed,
+    Applied, Author, Authorship, Command, CommandResult, Effects, PinChange, Rejection, RequestContext,
+    RequestState, State, malformed,
 };
 use crate::objects::writer::ObjectWriter;
 use crate::values::changes::DataBefore;

@@ -83,8 +83,9 @@ impl Life<'_> {
 
     pub fn log_in_by_jwt(&mut self, at: usize) -> Checked {
         let begun = self.site.now();
-        let log_in =
-            |port: HttpPort| async move { port.tokens.log_in(LoginProof::Jwt { role: "api", jwt: &ISSUER.jwt("job") }, None).await?.1.await };
+        let log_in = |port: HttpPort| async move {
+            port.tokens.log_in(LoginProof::Jwt { role: "api", jwt: &ISSUER.jwt("job") }, None).await?.1.await
+        };
         if let Some(Ok((text, valid))) = at_http_port(self.site, at, log_in) {
             self.count(if self.confirmed.contains_key(&at) {
                 "logins by JWT"

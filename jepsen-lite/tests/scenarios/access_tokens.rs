@@ -46,27 +46,32 @@ fn call<T: Send + 'static, F: Future<Output = Result<T, ApiError>> + Send + 'sta
 }
 
 fn log_in(group: &mut Group, at: usize, issuer: Issuer) -> Result<String, FailureKind> {
-    let login =
-        call(group, at, move |port| async move { port.log_in(LoginProof::Jwt { role: "api", jwt: &issuer.jwt("job") }, None).await?.1.await });
+    let login = call(group, at, move |port| async move {
+        port.tokens.log_in(LoginProof::Jwt { role: "api", jwt: &issuer.jwt("job") }, None).await?.1.await
+    });
     login.map(|(text, _)| text.expose().into())
 }
 
 /// The seconds that a token has left at a member.
 fn left(group: &mut Group, at: usize, token: &str) -> Result<u64, FailureKind> {
     let token = token.to_string();
-    call(group, at, |port| async move { port.authenticate(&token).await.map(|valid| valid.seconds_left()) })
+    call(
+        group,
+        at,
+        |port| async move { port.tokens.authenticate(&token).await.map(|valid| valid.seconds_left()) },
+    )
 }
 
 fn renew(group: &mut Group, at: usize, token: &str, increment: u64) -> Result<u64, FailureKind> {
     let token = token.to_string();
     call(group, at, move |port| async move {
-        port.renew(&token, Some(increment), None).await.map(|it| it.seconds_left())
+        port.tokens.renew(&token, Some(increment), None).await.map(|it| it.seconds_left())
     })
 }
 
 fn revoke(group: &mut Group, at: usize, token: &str) -> Result<(), FailureKind> {
     let token = token.to_string();
-    call(group, at, |port| async move { port.revoke(&token).await })
+    call(group, at, |port| async move { port.tokens.revoke(&token).await })
 }
 
 #[test]

@@ -52,7 +52,8 @@ impl Action for KmipCaCommand {
                 certificate: to_pem("CERTIFICATE", der),
             });
         }
-        let hand_out = "Give all KMIP and HTTP clients the output of 'keyraft client authority --kmip' or '--http'";
+        let hand_out =
+            "Give all KMIP and HTTP clients the output of 'keyraft client authority --kmip' or '--http'";
         if authorities.len() > 1 {
             lines.push(format!("{hand_out}, then run 'keyraft kmip-ca activate'"));
         } else if matches!(self, Self::Activate) {

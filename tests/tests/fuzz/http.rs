@@ -8,8 +8,8 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
 use keyraft_client::objects::rings::{RingSpec, RingVersion};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue, Curve, KeyAlgorithm, LogIndex, Name, ObjectId,
-    LoginProof, ValidToken,
+    AttributeRecord, AttributeType as A, AttributeValue, Curve, KeyAlgorithm, LogIndex, LoginProof, Name,
+    ObjectId, ValidToken,
 };
 use keyraft_openbao::{Client, Connection, Health, Issuing, Jwks, Member, Sender};
 use keyraft_protocol::{

@@ -30,7 +30,8 @@ pub use self::{clients::*, host_port::HostPort, keys::*, tokens::*};
 pub use crate::compat::{features::*, release::*};
 pub use ability::{Ability, members_by_ability};
 pub use access_token::{
-    AccessToken, Accessor, HttpLoginChange, LoginProof, TokenChange, TokenLife, TokenOrigin, TokenText, ValidToken,
+    AccessToken, Accessor, HttpLoginChange, LoginProof, TokenChange, TokenLife, TokenOrigin, TokenText,
+    ValidToken,
 };
 pub use approval::*;
 pub use attribute::{AttributeRecord, AttributeType, AttributeValue, Attributes, ObjectClass};

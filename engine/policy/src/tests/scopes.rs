@@ -315,7 +315,10 @@ fn log_rejects_a_change_that_follows_a_narrowing_which_its_permit_has_missed() {
         let id = RequestId { sequence: 999, ..CHANGE.request };
         let request = RequestContext { id, watermark: 0, parameters: [0; 16], generation: Generation(0) };
         let rejections = [earlier, permit_in(&state)].map(|permit| {
-            let command = permit.command(request, ObjectChange::Lease(LeaseChange::End(ValueLeaseId(9), keyraft_core::clock::UnixMillis(1))));
+            let command = permit.command(
+                request,
+                ObjectChange::Lease(LeaseChange::End(ValueLeaseId(9), keyraft_core::clock::UnixMillis(1))),
+            );
             state.apply(LogIndex(state.applied().0 + 1), command).outcome == narrowed
         });
         assert_eq!(rejections, [is_rejected, false], "{old} to {new}");

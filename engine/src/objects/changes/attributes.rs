@@ -157,11 +157,7 @@ impl Objects {
             let next = ContentKey { object, version: Version(name.version.0 + 1), generation };
             let content = self.rotation.rewrap_content(content, name.generation, generation).await?;
             let replace = ObjectChange::Replace(self.creation.seal(next, &content, &BTreeMap::new())?);
-            match self
-                .cx
-                .propose(self.permits.of_operator(partition)?.command(request, replace))
-                .await?
-            {
+            match self.cx.propose(self.permits.of_operator(partition)?.command(request, replace)).await? {
                 CommandResult::Request(RequestState::Replaced(_)) => {
                     self.primary.wait_until_applied(object).await
                 }

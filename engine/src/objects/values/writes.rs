@@ -14,8 +14,8 @@ use keyraft_protocol::{
     ApiError, ApiResult, FailureKind, SecretBytes, Transaction, ValueCondition, ValueEdit, ValuePut,
 };
 use keyraft_state::{
-    CommandResult, ObjectChange, Rejection, RequestContext, RequestState, State, ValueAction,
-    ValueStep, ValueTransaction, ValueWrite,
+    CommandResult, ObjectChange, Rejection, RequestContext, RequestState, State, ValueAction, ValueStep,
+    ValueTransaction, ValueWrite,
 };
 use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 

@@ -298,7 +298,9 @@ impl State {
     /// The partition of an entry, and whether an operator has made it. One without an author may be an operator's.
     fn origin_of(&self, author: &Authorship) -> Option<(Name, bool)> {
         let (partition, is_operator) = match author {
-            Authorship::Checked(author) | Authorship::Scoped(author, _) => (author.partition, author.who.is_operator()),
+            Authorship::Checked(author) | Authorship::Scoped(author, _) => {
+                (author.partition, author.who.is_operator())
+            }
             Authorship::Unchecked(_) => (PartitionId::DEFAULT, true),
         };
         Some((self.partitions.get(partition)?.name.clone(), is_operator))

@@ -229,8 +229,12 @@ fn narrowing_is_a_revocation_and_reading_more_values_is_a_new_access() {
     ] {
         let (author, lease) = (Author { who: web(), partition: DEFAULT }, ValueLeaseId(9));
         let mut next = state.clone();
-        let (by, change) = (Authorship::Scoped(author.clone(), next.applied()), ObjectChange::Lease(LeaseChange::Grant(lease, 5000)));
-        request(&mut next, |request| Command::ChangeObjects { request, author: by, change }).expect("is granted");
+        let (by, change) = (
+            Authorship::Scoped(author.clone(), next.applied()),
+            ObjectChange::Lease(LeaseChange::Grant(lease, 5000)),
+        );
+        request(&mut next, |request| Command::ChangeObjects { request, author: by, change })
+            .expect("is granted");
         let before = next.applied();
         manage(&mut next, "default", scope(entries)).expect("is granted");
         assert_eq!(

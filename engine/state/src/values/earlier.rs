@@ -45,7 +45,18 @@ impl EarlierContent {
     fn new((old, bytes): (DataObject, u32), replaced: LogIndex, retention: Retention) -> Self {
         let DataObject { content, partition, index: written, version, hiding, .. } = old;
         let value = content.object;
-        Self { content, version, written, replaced, bytes, value, partition, began_ms: None, retention, hiding }
+        Self {
+            content,
+            version,
+            written,
+            replaced,
+            bytes,
+            value,
+            partition,
+            began_ms: None,
+            retention,
+            hiding,
+        }
     }
 }
 

@@ -73,7 +73,8 @@ impl ThisConnection {
 
     /// Counts the request and the connection for a client that has proved its name.
     fn admit(&self, name: &Name) -> ApiResult<Client> {
-        let stopping = |_| ApiError::new(FailureKind::Stopping, "nothing was done, because the member is stopping");
+        let stopping =
+            |_| ApiError::new(FailureKind::Stopping, "nothing was done, because the member is stopping");
         *self.in_progress.lock() = Some(self.port_in_progress.clone().try_read_owned().map_err(stopping)?);
         let mut last = self.last_client.lock();
         if let Some(client) = last.as_ref().filter(|client| client.name == *name) {

@@ -63,8 +63,7 @@ impl HttpPort {
 
 impl HttpServer for HttpPort {
     fn serve(&self, service: &Service, connection: Arc<HttpConnection>, pipe: &mut dyn Pipe) {
-        let member =
-            Arc::new(ThisConnection::new(service.clone(), connection.clone(), self));
+        let member = Arc::new(ThisConnection::new(service.clone(), connection.clone(), self));
         let translation = Connection::new(member.clone(), self.sessions.clone());
         let progress = Progress::default();
         let requests = Requests {

@@ -18,7 +18,11 @@ async fn tokens_are_issued_renewed_and_ended() {
     check_routes(&mut http.client(1, &shop));
     check_certificate_login(&http);
     let tokens = run_json(&http, "client list-tokens shop").await;
-    assert_eq!(tokens["tokens"].as_array().map(Vec::len), Some(2), "a refused login has left a token: {tokens}");
+    assert_eq!(
+        tokens["tokens"].as_array().map(Vec::len),
+        Some(2),
+        "a refused login has left a token: {tokens}"
+    );
 
     // Each of these ends a token on a connection that is open.
     let used = |token: &str| {

@@ -89,7 +89,8 @@ fn expired_secret_is_kept_only_with_its_last_metadata() {
         edit(&mut state, EditedValue { expiry: Expiry::After(1000), ..edited(7, 4, Hiding::Never, kept) });
         let leases = vec![(ValueLeaseId(1), state.applied())];
         run(&mut state, |_| Command::ExpireLeases(UnixMillis(1), leases));
-        let found = state.deleted().kept(ID).map(|row| (row.content.version.0, state.earlier().hiding_of(ID)));
+        let found =
+            state.deleted().kept(ID).map(|row| (row.content.version.0, state.earlier().hiding_of(ID)));
         assert_eq!((found, earlier(&state, ID).len()), (expected, if expected.is_some() { 2 } else { 0 }));
     }
 }
