@@ -296,6 +296,15 @@ groups:
           summary: "Certificates in {{ $labels.job }} that have expired: {{ $value }}"
           description: "'keyraft status' names them. Import their successors, or delete them."
 
+      - alert: KeyraftKeyRingOverdue
+        expr: max by (job) (keyraft_key_rings_overdue > 0 and keyraft_is_primary == 1)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Key rings in {{ $labels.job }} whose rotation is overdue: {{ $value }}"
+          description: "'keyraft status' names them, and 'keyraft key-ring rotate' says why it fails."
+
       - alert: KeyraftRecoveryKeyOnMember
         expr: max by (job) (keyraft_recovery_key_machines > 0 and keyraft_is_primary == 1)
         for: 2h

@@ -104,6 +104,7 @@ fn gauges(own: &OwnStatus) -> Vec<(&'static str, &'static str, u64)> {
             "Stored certificates that have expired, and have no successor",
             open_items.expired_count,
         ),
+        ("key_rings_overdue", "Key rings whose automatic rotation is overdue", open_items.overdue_ring_count),
         ("recovery_key_machines", "Members whose machine has a private recovery key", key_holders),
         (
             "removed_machines_with_secrets",

@@ -32,6 +32,8 @@ pub fn answers() -> [Answer; 3] {
         certificates: vec![stored],
         certificate_count: 1,
         expired_count: 1,
+        overdue_rings: vec![("ca".parse().expect("is a name"), "tokens".parse().expect("is a name"))],
+        overdue_ring_count: 1,
         approvals: Vec::new(),
     };
     [Answer::OpenItems(open), Answer::Certificates(report), Answer::KmipAuthorities(vec![vec![7; 40]])]

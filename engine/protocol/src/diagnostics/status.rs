@@ -86,6 +86,10 @@ pub struct OpenItems {
     pub certificate_count: u64,
     /// How many of all have expired.
     pub expired_count: u64,
+    /// The first key rings whose automatic rotation is overdue, each after its partition.
+    pub overdue_rings: Vec<(Name, keyraft_core::domain::RingName)>,
+    /// The number of all of them.
+    pub overdue_ring_count: u64,
 }
 
 /// A certificate that is stored as an object.

@@ -6,7 +6,7 @@
 mod coverage; // which members have which objects
 mod found_objects; // their kinds and their protection
 mod health; // the health of all members, and recent operations
-mod open_items; // requests for approval, and stored certificates that expire
+mod open_items; // requests for approval, expiring certificates and overdue key rings
 
 use futures::future::join_all;
 use keyraft_core::domain::{HostPort, KeyAlgorithm, LeaveReason, MemberId, Role};

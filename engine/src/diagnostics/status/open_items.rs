@@ -1,4 +1,5 @@
-//! The open requests for approval, and the stored certificates that expire. Neither needs a pass over the objects.
+//! The open requests for approval, the stored certificates that expire, and the key rings that are not rotated. None
+//! needs a pass over the objects.
 
 use crate::context::truncated;
 use crate::diagnostics::Diagnostics;
@@ -7,7 +8,7 @@ use keyraft_core::domain::{ApprovalId, ApprovalStatus, IsolatedService};
 use keyraft_core::limits;
 use keyraft_protocol::{ApprovalRow, ExpiringObject, OpenItems};
 
-/// The requests and the certificates that are listed. The others are counted.
+/// The items of each kind that are listed. The others are counted.
 const LISTED_MAX: usize = 20;
 /// The objects of a request whose labels are listed.
 const LABELS_MAX: usize = 4;
@@ -40,7 +41,14 @@ impl Diagnostics {
                 expires: found.not_after,
             })
         });
+        let overdue = Vec::from_iter(self.index.rings().all().filter_map(|((partition, name), ring)| {
+            let is_overdue = ring.is_overdue(now) || state.is_version_used_up(ring.newest()?.0);
+            let partition = state.partitions().get(*partition).filter(|_| is_overdue)?;
+            Some((partition.name.clone(), name.clone()))
+        }));
         OpenItems {
+            overdue_ring_count: overdue.len() as u64,
+            overdue_rings: overdue.into_iter().take(listed).collect(),
             approval_count: (approvals.len() + open.count()) as u64,
             approvals,
             certificates: certificates.collect(),

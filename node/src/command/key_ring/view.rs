@@ -6,13 +6,9 @@ use keyraft_core::domain::{
     AttributeType as A, RingName, RingSettings, RingVersion, format_rotation, ring_usage,
 };
 
-/// The primary needs only seconds, so after this time a rotation is failing.
-const OVERDUE_SECONDS: u64 = 600;
-
 pub(super) fn ring(listing: &Listing, has_new_key: bool) -> Result<CommandOutput> {
     let (newest, current) = (listing.newest()?, listing.current(Clock.unix()));
-    let mut warnings = Vec::from_iter(current.as_ref().err().map(ToString::to_string));
-    warnings.extend(overdue(listing));
+    let warnings = Vec::from_iter(current.as_ref().err().map(ToString::to_string));
     let current = current.ok().map(|current| &current.name);
     let rows = listing.versions.iter().map(|version| {
         let created = version.created().map_or("unknown".into(), format_utc);
@@ -60,8 +56,7 @@ pub(super) fn list(rings: &[Listing]) -> Result<CommandOutput> {
         key_rings.push(Listed { name, newest: short_name(&newest.name), created, settings });
     }
     let text = table(&["NAME", "TYPE", "NEWEST", "CREATED", "ROTATES", "JWKS"], rows);
-    Ok(CommandOutput::new(text, Rings { key_rings })
-        .with_warnings(&Vec::from_iter(rings.iter().filter_map(overdue))))
+    Ok(CommandOutput::new(text, Rings { key_rings }))
 }
 
 pub(super) fn deleted(name: &RingName, versions: &[RingVersion]) -> CommandOutput {
@@ -90,17 +85,6 @@ fn uses(version: &Version, current: Option<&RingVersion>, settings: RingSettings
         _ if signs => "verifies",
         _ => "decrypts",
     }
-}
-
-fn overdue(listing: &Listing) -> Option<String> {
-    let (period, age) =
-        (listing.settings.rotation_seconds, listing.newest().ok()?.created()?.age(Clock.unix())? / 1000);
-    (period > 0 && age > period.saturating_add(OVERDUE_SECONDS)).then(|| {
-        format!(
-            "the key ring '{}' is due for its rotation: if that stays so, the primary's log says why",
-            listing.name
-        )
-    })
 }
 
 impl Settings {

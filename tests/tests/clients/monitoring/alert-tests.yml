@@ -573,6 +573,10 @@ tests:
         values: 0x9 1x139 0x9
       - series: 'keyraft_stored_certificates_expired{job="keyraft",instance="b"}'
         values: 2x159
+      - series: 'keyraft_key_rings_overdue{job="keyraft",instance="a"}'
+        values: 0x9 1x139 0x9
+      - series: 'keyraft_key_rings_overdue{job="keyraft",instance="b"}'
+        values: 2x159
       - series: 'keyraft_recovery_key_machines{job="keyraft",instance="a"}'
         values: 0x9 1x139 0x9
       - series: 'keyraft_recovery_key_machines{job="keyraft",instance="b"}'
@@ -649,6 +653,15 @@ tests:
               summary: "Certificates in keyraft that have expired: 1"
               description: "'keyraft status' names them. Import their successors, or delete them."
       - { eval_time: 155m, alertname: KeyraftStoredCertificateExpired, exp_alerts: [] }
+      - { eval_time: 14m, alertname: KeyraftKeyRingOverdue, exp_alerts: [] }
+      - eval_time: 16m
+        alertname: KeyraftKeyRingOverdue
+        exp_alerts:
+          - exp_labels: { severity: warning, job: keyraft }
+            exp_annotations:
+              summary: "Key rings in keyraft whose rotation is overdue: 1"
+              description: "'keyraft status' names them, and 'keyraft key-ring rotate' says why it fails."
+      - { eval_time: 155m, alertname: KeyraftKeyRingOverdue, exp_alerts: [] }
       - { eval_time: 129m, alertname: KeyraftRecoveryKeyOnMember, exp_alerts: [] }
       - eval_time: 131m
         alertname: KeyraftRecoveryKeyOnMember

@@ -33,6 +33,7 @@ pub enum AttentionKind {
     KnownSecrets,
     Certificate,
     StoredCertificate,
+    KeyRing,
     Approval,
     FutureBackup,
     Backup,
@@ -55,6 +56,7 @@ impl Kind {
             Self::KnownSecrets => "known_secrets",
             Self::Certificate => "certificate",
             Self::StoredCertificate => "stored_certificate",
+            Self::KeyRing => "key_ring",
             Self::Approval => "approval",
             Self::FutureBackup => "future_backup",
             Self::Backup => "backup",
@@ -92,6 +94,7 @@ pub(super) fn attention(facts: &Facts, details: &Details, installation: &Install
     items.suspensions(details);
     items.certificates(details);
     items.stored_certificates(details);
+    items.key_rings(details);
     items.approvals();
     items.backups(details);
     items.found.sort_by_key(|item| item.kind);
@@ -256,6 +259,21 @@ impl Items<'_> {
             );
             let advice = "The status names those that end next, and then those that have ended last.";
             self.add(Kind::StoredCertificate, &text, advice, "status");
+        }
+    }
+
+    fn key_rings(&mut self, details: &Details) {
+        let open = &details.open_items;
+        for (partition, ring) in &open.overdue_rings {
+            let text = format!("the rotation of the key ring '{ring}' in the partition '{partition}' is overdue");
+            let rotate = format!("key-ring rotate {ring} --partition {}", word(partition));
+            let advice = "Rotate it. If that fails, the error says why.";
+            let step = step(advice, self.installation.keyraft_changing(&rotate), Some(Event::RotationDelayed));
+            self.add_step(Kind::KeyRing, &text, step);
+        }
+        if let more @ 1.. = open.overdue_ring_count.saturating_sub(open.overdue_rings.len() as u64) {
+            let text = format!("key rings whose rotation is overdue, and that are not named here: {more}");
+            self.add(Kind::KeyRing, &text, "The status names them once the others are rotated.", "status");
         }
     }
 
