@@ -74,7 +74,11 @@ impl Jwk {
     /// The text of a key in a JWKS. None if JOSE has no signatures with it.
     pub(super) fn for_signatures(spki: &[u8], key_id: String) -> Option<String> {
         let (mut jwk, algorithm) = (Self::of(spki)?, jose_name(PublicKey::parse(spki)?.algorithm())?);
-        jwk.0.extend([("kid", key_id), ("alg", algorithm.into()), ("use", "sig".into())]);
+        jwk.0.extend([("kid", key_id), ("use", "sig".into())]);
+        // An RSA key signs with either padding and any hash, and verifiers would refuse all but the one that is named.
+        if jwk.0["kty"] != "RSA" {
+            jwk.0.insert("alg", algorithm.into());
+        }
         Some(jwk.json())
     }
 

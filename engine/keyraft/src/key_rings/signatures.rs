@@ -79,8 +79,8 @@ impl KeyRing {
         self.verify_by(call, mechanism.named(), message, signature).await
     }
 
-    /// Signs claims, which are a JSON object, and returns the JWT. Its header has the `alg` and the `kid` that the current
-    /// version has in [`KeyRing::jwks`].
+    /// Signs claims, which are a JSON object, and returns the JWT. Its header has the `kid` that the current version has in
+    /// [`KeyRing::jwks`], and the usual `alg` of its type, which for RSA is `PS256`.
     pub async fn sign_jwt(&self, call: &Call, claims: &str) -> Result<String, Error> {
         let objects = call.objects().await?;
         let listing = self.ring.open(&objects).await.map_err(Error::of_ring)?;

@@ -1,7 +1,7 @@
 //! Creates, rotates, configures, retires and deletes a ring. An operator's caller confirms afterwards that a deletion or a
 //! raised minimum is final.
 
-use super::{Listing, Ring, RingResult, Version, refused};
+use super::{Listing, Ring, RingResult, refused};
 use crate::objects::{NewObject, ObjectClient, SendRequest};
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_core::clock::{Clock, UnixMillis};
@@ -11,6 +11,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, SlotRequest};
+use std::collections::BTreeSet;
 
 /// Describes new versions. They are protected if the client [protects](ObjectClient::protecting) what it creates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +40,7 @@ impl RingSpec {
     }
 }
 
-/// The length of a version's HMAC key. Some tokens refuse a key that is shorter than the hash, and no hash is longer.
+/// The least length of the HMAC keys of transit. Some tokens refuse a key that is shorter than the hash, and no hash is longer.
 pub const HMAC_KEY_BYTES: u16 = 64;
 
 /// The attributes of a version's HMAC key, which is a generic secret.
@@ -90,7 +91,7 @@ impl Ring {
                 return Ok(newest.name.clone());
             }
             confirmed = confirmed.or(listing.is_confirmed.then_some(newest.name.number));
-            let protects = client.protects || is_protected(client, newest).await?;
+            let protects = client.protects || self.is_protected(client, &[newest.key.object]).await?;
             let spec = spec.unwrap_or(RingSpec::new(newest.algorithm));
             if let Some(added) = self.add(client, &listing, &spec, protects).await? {
                 return Ok(added);
@@ -157,18 +158,11 @@ impl Ring {
     /// Deletes all versions, if the settings allow it.
     pub async fn delete<R: SendRequest>(&self, client: &ObjectClient<R>) -> RingResult<Vec<RingVersion>> {
         let (listing, name) = (self.confirmed(client).await?, &self.name);
-        let newest = listing.newest()?;
+        listing.newest()?;
         if !listing.settings.deletion_allowed {
             return Err(refused(format!(
                 "deletion is not allowed for the key ring '{name}': first set deletion_allowed, as 'keyraft key-ring set \
                  {name} --deletion-allowed true' does"
-            )));
-        }
-        // The earlier versions may have no protection, and would be gone before the refusal.
-        if is_protected(client, newest).await? {
-            return Err(refused(format!(
-                "the key ring '{name}' is protected: see 'keyraft key unprotect {}'",
-                name.id()
             )));
         }
         self.delete_below(client, &listing, u64::MAX).await
@@ -181,8 +175,20 @@ impl Ring {
         listing: &Listing,
         number: u64,
     ) -> RingResult<Vec<RingVersion>> {
+        // A refusal must come before the first deletion.
+        let (parts, name) = (parts_below(listing, number), &self.name);
+        if self.is_protected(client, &Vec::from_iter(parts.iter().map(|(.., object)| *object))).await? {
+            return Err(refused(format!(
+                "the key ring '{name}' is protected: see 'keyraft key unprotect {}'",
+                name.id()
+            )));
+        }
+        let mut versions = listing.versions.iter().filter(|version| u64::from(version.name.number) < number);
+        if let Some(version) = versions.find(|version| version.key.is(A::DESTROYABLE, false)) {
+            return Err(refused(format!("'{}' has CKA_DESTROYABLE = false", version.name.label())));
+        }
         let (mut deleted, mut unapproved) = (Vec::new(), None);
-        for (version, part, object) in parts_below(listing, number) {
+        for (version, part, object) in parts {
             // What an operator deletes in this way stays kept, however much else is deleted later.
             let result = if client.is_operator {
                 client.delete_manually(object).await
@@ -244,6 +250,30 @@ impl Ring {
         Ok(created?.map(|_| version))
     }
 
+    /// True if one of these objects is protected. A caller that is no operator is refused instead.
+    async fn is_protected<R: SendRequest>(&self, client: &ObjectClient<R>, objects: &[ObjectId]) -> RingResult<bool> {
+        if client.is_operator {
+            let protected = BTreeSet::from_iter(client.protected().await?);
+            return Ok(objects.iter().any(|object| protected.contains(object)));
+        }
+        // Only operators may list the protected keys. Others learn of it when a change of no attribute is refused.
+        for object in objects {
+            match client.set_attributes(*object, &Attributes::new()).await {
+                Err(failure) if failure.ckr() == CKR_ACTION_PROHIBITED && !failure.is_outside_scope => {
+                    let message = format!(
+                        "object {object} of the key ring '{}' is protected or not modifiable, so only an operator rotates \
+                         or deletes its versions",
+                        self.name
+                    );
+                    return Err(ApiError { message, ..failure }.into());
+                }
+                Err(failure) if !failure.is_not_found() => return Err(failure.into()),
+                _ => {}
+            }
+        }
+        Ok(false)
+    }
+
     /// The newest version that was deleted and can be restored. Only operators may list deleted keys.
     async fn newest_deleted<R: SendRequest>(
         &self,
@@ -264,24 +294,4 @@ fn parts_below(listing: &Listing, number: u64) -> Vec<(RingVersion, RingPart, Ob
     let mut parts = Vec::from_iter(all.filter(|(version, ..)| u64::from(version.number) < number));
     parts.sort();
     parts
-}
-
-/// Never true for a caller that is no operator: it is refused instead.
-async fn is_protected<R: SendRequest>(client: &ObjectClient<R>, version: &Version) -> RingResult<bool> {
-    let object = version.key.object;
-    if client.is_operator {
-        return Ok(client.protected().await?.contains(&object));
-    }
-    // Only operators may list the protected keys. Others learn of it when a change of no attribute is refused.
-    match client.set_attributes(object, &Attributes::new()).await {
-        Err(failure) if failure.ckr() == CKR_ACTION_PROHIBITED && !failure.is_outside_scope => {
-            let label = version.name.label();
-            let message = format!(
-                "'{label}' is protected or not modifiable, so only an operator rotates or deletes its key ring"
-            );
-            Err(ApiError { message, ..failure }.into())
-        }
-        Err(failure) if !failure.is_not_found() => Err(failure.into()),
-        _ => Ok(false),
-    }
 }
