@@ -70,7 +70,7 @@ impl KeyCopies {
             },
             KeyCopyRequest::Import { target, objects, partition, protected } => {
                 let permit = self.objects.permits.of_operator(partition)?;
-                let to = Destination { protected, ..Destination::new(&permit) };
+                let to = Destination::of_transfer(&permit, protected);
                 KeyCopyAnswer::Imported(self.import_copy(&target, &objects, &to, until).await?)
             }
             KeyCopyRequest::PrepareLocked => {
@@ -86,7 +86,7 @@ impl KeyCopies {
             }
             KeyCopyRequest::ImportLocked { change, answer, part, partition } => {
                 let permit = self.objects.permits.of_operator(partition)?;
-                let to = Destination { protected: answer.summary.protected, ..Destination::new(&permit) };
+                let to = Destination::of_transfer(&permit, answer.summary.protected);
                 KeyCopyAnswer::Imported(self.import_locked(change, &answer, part, &to, until).await?)
             }
             KeyCopyRequest::ReceiveLocked(answer, to) => {

@@ -133,7 +133,7 @@ impl KeyRestores {
         let contents = contents.into_iter().map(|content| Ok((generation, self.accept(content)?)));
         let source = ObjectSource::Delegated(contents.collect::<ApiResult<_>>()?);
         let permit = self.objects.permits.of_operator(partition)?;
-        let to = Destination { protected: sent.protected, is_recorded, ..Destination::new(&permit) };
+        let to = Destination { is_recorded, ..Destination::of_transfer(&permit, sent.protected) };
         let created = self.objects.creation.create_and_replicate(context, &source, &to, until).await?;
         // The first attempt of a repeated request may have created only one half of a pair.
         if created.len() == origins.len() {

@@ -35,7 +35,9 @@ pub enum Origin<'a> {
     Kept,
     /// It had these attributes before a change.
     Changed(&'a AttributeRecord),
-    /// It is imported, unwrapped, derived or moved, or comes from a backup or another group.
+    /// It comes from a backup or another group.
+    Transferred,
+    /// It is imported, unwrapped, derived or moved.
     Elsewhere,
 }
 
@@ -95,11 +97,7 @@ impl Claim<'_> {
                     || name == A::ID
                         && version_of(self.record).is_some_and(|new| version_of(before) != Some(new))
             }
-            Origin::Generated
-            | Origin::WithVersion
-            | Origin::CopyOf(_)
-            | Origin::Kept
-            | Origin::Elsewhere => true,
+            _ => true,
         };
         is_new && !self.record.bytes(name).is_empty()
     }

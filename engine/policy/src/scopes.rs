@@ -393,7 +393,7 @@ impl Permit<'_> {
             _ if object.class == ObjectClass::Data => &[Manage, Extract],
             _ if object.class == ObjectClass::Certificate => &[Manage],
             Origin::Generated | Origin::WithVersion | Origin::Changed(_) => &[Manage],
-            Origin::CopyOf(_) | Origin::Kept | Origin::Elsewhere => &[Manage, Extract],
+            Origin::CopyOf(_) | Origin::Kept | Origin::Transferred | Origin::Elsewhere => &[Manage, Extract],
         };
         if let Some(operation) = needed.iter().find(|it| !scope.entries.allows(kind, name, **it)) {
             return Err(lacks(CKR_ACTION_PROHIBITED, self.who(), subject, *operation));

@@ -11,7 +11,7 @@ use crate::reconciler::ring_index::RingIndex;
 use cryptoki_sys::CKR_KEY_FUNCTION_NOT_PERMITTED;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, ContentKey, EnvelopeContent, Generation, ObjectClass, ObjectId,
-    PartitionId, RingVersion, SessionObjectId,
+    PartitionId, RingRecord, RingVersion, SessionObjectId,
 };
 use keyraft_policy::{ObjectFlags, Permit};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, KeyRef};
@@ -142,8 +142,13 @@ impl Lookup {
     }
 
     /// See [`ObjectIndex::rings`].
-    pub(super) fn read_rings<T>(&self, read: impl FnOnce(&RingIndex) -> T) -> T {
+    pub fn read_rings<T>(&self, read: impl FnOnce(&RingIndex) -> T) -> T {
         read(&self.index.rings())
+    }
+
+    /// The record that has the settings of a version's ring. None if the partition has no such ring.
+    pub(super) fn ring_record(&self, partition: PartitionId, version: &RingVersion) -> Option<RingRecord> {
+        Some(self.index.rings().get(partition, &version.ring)?.latest())
     }
 
     /// Refuses a key whose version is below the minimum of its ring for a usage.

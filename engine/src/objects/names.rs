@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, ObjectClass,
-    ObjectId, PartitionId, RingVersion,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Feature, ObjectClass,
+    ObjectId, PartitionId, RingRecord, RingVersion,
 };
 use keyraft_policy::Permit;
 use keyraft_policy::key_values::may_match;
@@ -47,7 +47,8 @@ pub(crate) struct Names {
 
 /// The objects with the CKA_ID of a ring.
 pub(super) struct Ring {
-    pub objects: BTreeSet<ObjectId>,
+    /// Holds as long as there are no others.
+    pub condition: Condition,
     /// Those that are versions, the oldest first.
     pub versions: BTreeSet<(RingVersion, ObjectId)>,
 }
@@ -215,7 +216,38 @@ impl Names {
         });
         let versions = page.objects.iter().filter_map(|id| Some((self.lookup.ring_version(*id)?, *id)));
         let versions = versions.filter(|(other, _)| other.ring == version.ring).collect();
-        Ok(Ring { objects: page.objects.into_iter().collect(), versions })
+        let unused = [(A::ID, version.id().into())].into();
+        Ok(Ring { condition: Condition { unused, except: page.objects.into_iter().collect() }, versions })
+    }
+
+    /// Writes the record of a key that becomes a version of a ring. That needs no approval, so it must not change the
+    /// ring's settings.
+    pub(super) async fn enter_ring(
+        &self,
+        partition: PartitionId,
+        key: &mut AttributeRecord,
+        origin: Origin<'_>,
+    ) -> ApiResult<()> {
+        let refused = |why: String| ApiError::new(FailureKind::Refused, why);
+        if let Err(missing) = self.cx.state.read(|state| state.require(Feature::RingSettings)) {
+            let refusal = || refused(format!("this key ring needs {missing}: upgrade all members"));
+            return (!key.attributes.contains_key(&A::RING)).then_some(()).ok_or_else(refusal);
+        }
+        let (Some(version), Some(algorithm)) = (version_of(key), key.algorithm) else { return Ok(()) };
+        self.quorum.wait_read_index_with_retry().await?;
+        let (latest, now) = (self.lookup.ring_record(partition, &version), Some(self.cx.clock.unix()));
+        let mut own = RingRecord::of(&key.attributes).unwrap_or_default();
+        own.created = match origin {
+            Origin::Generated => now,
+            Origin::Elsewhere => own.created.or(now),
+            _ => own.created,
+        };
+        let is_transferred = matches!(origin, Origin::Kept | Origin::Transferred);
+        if latest.is_none() && !is_transferred {
+            own.settings.check(algorithm).map_err(refused)?;
+        }
+        key.attributes.extend([own.entering(latest, is_transferred).attribute()]);
+        Ok(())
     }
 
     /// True if a version would enter a partition as the newest of its ring while a later one stays deleted. One that

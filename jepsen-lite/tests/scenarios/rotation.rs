@@ -3,13 +3,14 @@
 use crate::harness::*;
 use cryptoki_sys::CKM_AES_GCM;
 use keyraft_client::objects::create_request;
+use keyraft_client::objects::rings::{Ring, RingChange, RingSettings, RingSpec};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, Generation, GroupOption, Mechanism, ObjectId,
+    KeyAlgorithm, RingRecord,    AttributeType as A, AttributeValue as V, Attributes, Generation, GroupOption, Mechanism, ObjectId,
     Parameters, RotationInterval, RotationReason, UseKind,
 };
 use keyraft_core::limits::*;
 use keyraft_engine::member::data_dir;
-use keyraft_protocol::{ClientRequest, Persistence, SlotRequest};
+use keyraft_protocol::{Answer, ClientRequest, Persistence, SlotRequest};
 use std::time::Duration;
 
 /// In the order in which a rotation reaches them, so that one rotation is interrupted at all of them.
@@ -179,7 +180,6 @@ fn generation_rotates_when_session_keys_have_used_up_its_envelope_key() {
 
 #[test]
 fn key_ring_rotates_once_for_each_period_whatever_the_clocks_say() {
-    use keyraft_client::objects::rings::{Ring, RingSettings, RingSpec};
     const DAY_MS: i64 = 86_400_000;
     /// More than the time between two looks at the schedules.
     const CHECKED: Duration = Duration::from_secs(12);
@@ -187,7 +187,7 @@ fn key_ring_rotates_once_for_each_period_whatever_the_clocks_say() {
         let ring = || Ring::new("tokens".parse().expect("is a name"));
         let settings =
             RingSettings { rotation_seconds: 86_400, has_hmac_keys: true, ..RingSettings::default() };
-        let spec = RingSpec { settings, ..RingSpec::new(keyraft_core::domain::KeyAlgorithm::Ed25519) };
+        let spec = RingSpec { settings, ..RingSpec::new(KeyAlgorithm::Ed25519) };
         let objects = group.socket(0).objects().protecting(true);
         group.run(async move { ring().create(&objects, &spec).await }).expect("is created");
         let versions_after = |group: &mut Group, days: [i64; 3]| {
@@ -223,11 +223,10 @@ fn key_ring_rotates_once_for_each_period_whatever_the_clocks_say() {
 
 #[test]
 fn key_ring_that_cannot_rotate_by_its_schedule_is_reported() {
-    use keyraft_client::objects::rings::{Ring, RingSettings, RingSpec};
     scenario(1, |group| {
         let settings = RingSettings { rotation_seconds: 3600, ..RingSettings::default() };
         let spec =
-            RingSpec { settings, ..RingSpec::new(keyraft_core::domain::KeyAlgorithm::Aes { bits: 256 }) };
+            RingSpec { settings, ..RingSpec::new(KeyAlgorithm::Aes { bits: 256 }) };
         let (ring, objects) = (Ring::new("orders".parse().expect("is a name")), group.socket(0).objects());
         let newest = group.run(async move {
             ring.create(&objects, &spec).await.expect("is created");
@@ -238,5 +237,41 @@ fn key_ring_that_cannot_rotate_by_its_schedule_is_reported() {
         group.machine(0).skew.set_wall(7_200_000);
         group.advance(Duration::from_secs(40));
         assert_eq!(group.logged("its newest version was deleted"), 1);
+        let Ok(Answer::OpenItems(open)) = group.call(0, ClientRequest::OpenItems) else { panic!("no answer") };
+        assert_eq!(open.overdue_rings, [(name("default"), "orders".parse().expect("is a name"))]);
+    });
+}
+
+#[test]
+fn change_of_settings_and_rotation_at_the_same_time_both_hold() {
+    scenario(3, |group| {
+        let ring = || Ring::new("orders".parse().expect("is a name"));
+        let (spec, objects) = (RingSpec::new(KeyAlgorithm::Aes { bits: 256 }), group.socket(0).objects());
+        group.run(async move { ring().create(&objects, &spec).await }).expect("is created");
+        // The change is made after the new version has got its settings, and then while that version is pending.
+        for (point, seconds) in [("create.generated", 3600), ("finalize.before", 7200)] {
+            group.hold_at(point);
+            let objects = group.socket(1).objects();
+            let rotation = group.spawn(async move { ring().rotate(&objects, None).await });
+            group.wait_held_at(point);
+            let (change, objects) =
+                (RingChange { rotation_seconds: Some(seconds), ..RingChange::default() }, group.socket(2).objects());
+            let changed = group.spawn(async move { ring().configure(&objects, change).await });
+            group.advance(Duration::from_millis(200));
+            group.release(point);
+            group.finish(rotation).expect(point);
+            assert_eq!(group.finish(changed).expect(point).settings.rotation_seconds, seconds);
+        }
+        let objects = group.socket(0).objects();
+        let (listing, late) = group.run(async move {
+            let listing = ring().describe(&objects).await.expect("exists");
+            let change = RingChange { deletion_allowed: Some(true), ..RingChange::default() };
+            let late = objects.set_attributes(listing.versions[1].key.object, &[change.attribute()].into()).await;
+            (listing, late)
+        });
+        // Running programs read only the newest version.
+        let newest = RingRecord::of(&listing.newest().expect("exists").key.attributes).expect("has a record");
+        assert_eq!((listing.versions.len(), newest.settings.rotation_seconds), (3, 7200));
+        assert!(late.is_err_and(|failure| failure.message.contains("has a later version")));
     });
 }

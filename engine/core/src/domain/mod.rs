@@ -87,7 +87,7 @@ pub use partition::{ClientRole, PartitionChange, PartitionId, PartitionSettings}
 pub use places::{Place, Places};
 pub use ring::{
     BadRingName, RING_ID_PREFIX, RingChange, RingName, RingPart, RingRecord, RingSettings, RingVersion,
-    format_rotation, ring_usage,
+    TRANSIT_TYPES, format_rotation, ring_usage, transit_type,
 };
 pub use scope::{GrantScope, ScopeKind, ScopeOperation};
 pub use smk::{

@@ -221,9 +221,11 @@ impl Objects {
             (self.cx.run_until(swap.until, released).await?, false)
         } else if let Some(change) = RingChange::of(swap.attributes) {
             may_change(&old.record, swap.attributes, permit)?;
-            let changed = Box::pin(self.with_ring_change(permit, &old.record, change));
+            let changed = Box::pin(self.with_ring_change(permit, object, &old.record, change));
+            let record;
+            (record, condition) = self.cx.run_until(swap.until, changed).await?;
             // A record has a few bytes, and no quota keeps a minimum from being raised.
-            (key_lock::with_record(&old, self.cx.run_until(swap.until, changed).await?)?, false)
+            (key_lock::with_record(&old, record)?, false)
         } else {
             may_change(&old.record, swap.attributes, permit)?;
             let record = kmip_change::apply(&old.record, swap.attributes, permit.role(), permit.now())?;
@@ -243,7 +245,13 @@ impl Objects {
             {
                 note_change(&mut content.record, &value, self.cx.clock.unix())?;
             }
-            let claim = Claim { record: &content.record, origin: Origin::Changed(&before) };
+            let (origin, was) = (Origin::Changed(&before), version_of(&before));
+            let is_other_version = version_of(&content.record) != was;
+            if is_other_version {
+                let entered = Box::pin(self.names.enter_ring(permit.partition(), &mut content.record, origin));
+                self.cx.run_until(swap.until, entered).await?;
+            }
+            let claim = Claim { record: &content.record, origin };
             permit.check_claim(claim)?;
             if claim.takes(A::LABEL) || claim.takes(A::ID) {
                 self.cx
@@ -252,7 +260,7 @@ impl Objects {
                 // A move checks the names that its objects have, so a new one waits for its turn.
                 condition.get_or_insert_default();
             }
-            if version_of(&before).is_some_and(|version| version_of(&content.record) != Some(version)) {
+            if is_other_version && was.is_some() {
                 self.prevent_fallback(permit, object, false).await?;
             }
             let generation =
@@ -289,7 +297,9 @@ impl Objects {
         };
         match result {
             CommandResult::Request(RequestState::Created(none)) if none.is_empty() => {
-                Err(ApiError::pkcs11(CKR_TEMPLATE_INCONSISTENT, "another object has this name"))
+                let taken = ApiError::pkcs11(CKR_TEMPLATE_INCONSISTENT, "another object has this name");
+                // A ring that has gained an object is looked at again.
+                RingChange::of(swap.attributes).map_or(Err(taken), |_| Ok(None))
             }
             CommandResult::Request(state) => Ok(Some(state)),
             CommandResult::Rejected(Rejection::Superseded(_) | Rejection::StaleGeneration(_)) => Ok(None),

@@ -33,7 +33,7 @@ impl Objects {
         let ids = match self.cx.repeated(&context)? {
             Some(state) => self.creation.created(change.request, state).await?,
             None => {
-                let completed = self.cx.run_until(until, Box::pin(self.with_ring_records(call))).await?;
+                let completed = self.cx.run_until(until, Box::pin(self.with_hmac_key(call))).await?;
                 let (call, by) = match &completed {
                     Some(call @ SlotCall { request: SlotRequest::Create { by, .. }, .. }) => (call, &**by),
                     _ => (call, by),

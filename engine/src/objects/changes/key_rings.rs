@@ -1,8 +1,8 @@
 //! What members do for key rings, whichever interface a caller uses. A ring's versions are ordinary keys, and its
 //! newest one encrypts or signs if it has that usage. So a version loses the usage before it can become the newest again.
 //!
-//! The primary gives each new version its date, the ring's settings and its HMAC key, and passes the settings on before the
-//! version that has them leaves. So they survive programs that know nothing of them.
+//! The primary gives each generated version its HMAC key, and passes the settings on before the version that has them
+//! leaves. So they survive programs that know nothing of them.
 //!
 //! Members also report their counts of encryptions to the primary, which rotates a ring whose newest version is used
 //! up.
@@ -10,10 +10,9 @@
 use crate::context::{calls, internal};
 use crate::objects::Objects;
 use crate::objects::call::by_operator;
-use crate::objects::creation::plan::origin_of;
 use crate::objects::names::Ring;
 use crate::transport::random_bytes;
-use cryptoki_sys::CKR_ACTION_PROHIBITED;
+use cryptoki_sys::{CKM_AES_KEY_GEN, CKR_ACTION_PROHIBITED};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyraft_client::objects::NewObject;
@@ -25,7 +24,7 @@ use keyraft_core::domain::{
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_policy::Permit;
-use keyraft_policy::names::{Origin, usage_in_ring, version_of};
+use keyraft_policy::names::{usage_in_ring, version_of};
 use keyraft_policy::object_flags::FLAGS;
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, Batch, BatchPart, Change, Condition, CreateMethod, FailureKind, Persistence,
@@ -48,112 +47,65 @@ fn successor_template(predecessor: &AttributeRecord, next: &RingVersion) -> Attr
     template
 }
 
-/// The templates that can be those of secret or private keys. A copy cannot choose its record.
-fn key_templates(by: &mut CreateMethod) -> Vec<&mut Attributes> {
-    use {BatchPart as P, CreateMethod as C};
-    match by {
-        C::Generate { template, .. } | C::GeneratePair { private: template, .. } | C::Create { template } => {
-            vec![template]
-        }
-        C::Unwrap { template, .. } | C::Derive { template, .. } => vec![template],
-        C::Encapsulate { template, .. } | C::Decapsulate { template, .. } => vec![template],
-        C::Copy { .. } => Vec::new(),
-        C::Batch(batch) => Vec::from_iter(batch.parts.iter_mut().map(|part| match part {
-            P::Generate(_, template) | P::Create(template) => template,
-            P::GeneratePair { private, .. } | P::CreatePair { private, .. } => private,
-        })),
-    }
-}
-
-/// The version that a template makes, and its type, though not necessarily its size.
-fn planned_version(template: &Attributes, mechanism: Option<u64>) -> Option<(RingVersion, KeyAlgorithm)> {
-    let (version, _) = RingVersion::named_by(template).filter(|(_, is_hmac_key)| !is_hmac_key)?;
-    let algorithm = match template.get(&A::KEY_TYPE) {
-        Some(V::Number(key_type)) => KeyAlgorithm::of_type(*key_type)?,
-        _ => KeyAlgorithm::supported().find(|key| Some(key.generator()) == mechanism).unwrap_or(HMAC_KEY),
-    };
-    (ring_usage(algorithm) == A::ENCRYPT || template.contains_key(&A::RING)).then_some((version, algorithm))
-}
-
 fn refused(why: impl std::fmt::Display) -> ApiError {
     ApiError::new(FailureKind::Refused, why)
 }
 
 impl Objects {
-    /// The same creation with the records and the HMAC key of the versions in it. None if it has no version. A creation
-    /// needs no approval, so only the first version of a ring chooses the settings. Runs at the primary.
-    pub(super) async fn with_ring_records(&self, call: &SlotCall) -> ApiResult<Option<SlotCall>> {
-        let (mut call, mechanism, partition) = (call.clone(), call.request.mechanism(), call.partition());
-        let SlotRequest::Create { by, change, .. } = &mut call.request else { return Ok(None) };
-        let (is_generated, mut last) = (matches!(origin_of(by), Origin::Generated), None);
-        for template in key_templates(by) {
-            let Some((version, algorithm)) = planned_version(template, mechanism) else { continue };
-            match self.cx.state.read(|state| state.require(Feature::RingSettings)) {
-                Ok(()) if last.is_none() => _ = self.quorum.wait_read_index_with_retry().await?,
-                Ok(()) => {}
-                Err(_) if !template.contains_key(&A::RING) => continue,
-                Err(missing) => {
-                    return Err(refused(format!("this key ring needs {missing}: upgrade all members")));
-                }
-            }
-            let given = RingRecord::of(template).unwrap_or_default();
-            let existing =
-                self.lookup.read_rings(|rings| Some(rings.get(partition, &version.ring)?.latest()));
-            if existing.is_none() {
-                given.settings.check(algorithm).map_err(refused)?;
-            }
-            let record = RingRecord {
-                created: given.created.filter(|_| !is_generated).or(Some(self.cx.clock.unix())),
-                is_announced: existing.is_some_and(|ring| ring.settings.publishes_jwks),
-                ..existing.unwrap_or(RingRecord { revision: 0, ..given })
-            };
-            template.extend([record.attribute()]);
-            last = Some((version, record.settings.gives_hmac_key(algorithm)));
+    /// The same creation with the HMAC key of the version that it generates. None if it needs none. Runs at the primary.
+    pub(super) async fn with_hmac_key(&self, call: &SlotCall) -> ApiResult<Option<SlotCall>> {
+        let SlotRequest::Create { change, keep, ref by } = call.request else { return Ok(None) };
+        let CreateMethod::Batch(batch) = &**by else { return Ok(None) };
+        let template = match &batch.parts[..] {
+            [BatchPart::Generate(mechanism, template)] if mechanism.number == CKM_AES_KEY_GEN => template,
+            [BatchPart::GeneratePair { private, .. }] if private.contains_key(&A::RING) => private,
+            _ => return Ok(None),
+        };
+        let Some((version, false)) = RingVersion::named_by(template) else { return Ok(None) };
+        self.quorum.wait_read_index_with_retry().await?;
+        let record = self.lookup.ring_record(call.partition(), &version).or(RingRecord::of(template));
+        if !record.unwrap_or_default().settings.has_hmac_keys {
+            return Ok(None);
         }
-        if let (Some((version, true)), CreateMethod::Batch(Batch { parts, .. })) = (&last, &mut **by)
-            && is_generated
-            && parts.len() == 1
-        {
-            parts.push(
-                NewObject::Generated(HMAC_KEY).batch_part(&hmac_key_template(version), change.request)?,
-            );
-        }
-        Ok(last.map(|_| call))
+        let (mut call, mut batch) = (call.clone(), batch.clone());
+        batch.parts.push(NewObject::Generated(HMAC_KEY).batch_part(&hmac_key_template(&version), change.request)?);
+        call.request = SlotRequest::Create { change, keep, by: Box::new(CreateMethod::Batch(batch)) };
+        Ok(Some(call))
     }
 
-    /// The record of a version that takes over the changed settings of its ring. Runs at the primary.
+    /// The record of a version that takes over the settings of its ring, and the condition for that. Only the newest
+    /// version can change them, and only while it is the newest. Otherwise two changes could get the same revision, and
+    /// programs that watch the newest version would miss one. Runs at the primary.
     pub(super) async fn with_ring_change(
         &self,
         permit: &Permit<'_>,
+        object: ObjectId,
         old: &AttributeRecord,
         change: RingChange,
-    ) -> ApiResult<AttributeRecord> {
+    ) -> ApiResult<(AttributeRecord, Option<Condition>)> {
         let partition = permit.partition();
-        let no_version = || refused("the key is no version of a key ring, so it has no such settings");
-        let version = version_of(old).ok_or_else(no_version)?;
-        self.quorum.wait_read_index_with_retry().await?;
-        // This version may have no protection, but the settings hold for those that have.
-        if !permit.is_operator() && !change.is_empty() && self.names.is_in_protected_ring(partition, old) {
-            let text = format!(
-                "the key ring '{}' is protected, so only an operator changes its settings",
-                version.ring
-            );
-            return Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text));
-        }
-        let ring = self.lookup.read_rings(|rings| {
-            let ring = rings.get(partition, &version.ring)?;
-            let (_, newest) = ring.newest()?;
-            Some((ring.latest(), newest.algorithm?, newest.ring_version()?.number))
-        });
-        let (latest, algorithm, newest) = ring.ok_or_else(no_version)?;
-        let record = RingRecord {
-            revision: latest.revision.saturating_add(1),
-            settings: change.apply(latest.settings, algorithm, newest).map_err(refused)?,
-            ..RingRecord::of(&old.attributes).unwrap_or_default()
+        let (Some(version), Some(algorithm)) = (version_of(old), old.algorithm) else {
+            return Err(refused("the key is no version of a key ring, so it has no such settings"));
         };
+        let Ring { condition, versions } = self.names.ring_of(partition, &version).await?;
+        let (mut latest, ring) = (self.lookup.ring_record(partition, &version).unwrap_or_default(), &version.ring);
+        if !change.is_empty() {
+            // This version may have no protection, but the settings hold for those that have.
+            if !permit.is_operator() && self.names.is_in_protected_ring(partition, old) {
+                let text = format!("the key ring '{ring}' is protected, so only an operator changes its settings");
+                return Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text));
+            }
+            if versions.last().is_some_and(|(_, newest)| *newest != object) {
+                return Err(refused(format!("the key ring '{ring}' has a later version: change its settings there")));
+            }
+            latest.settings = change.apply(latest.settings, algorithm, version.number).map_err(refused)?;
+            latest.is_transferred = false;
+        }
+        let RingRecord { created, is_announced, .. } = RingRecord::of(&old.attributes).unwrap_or_default();
+        let record = RingRecord { created, is_announced, revision: latest.revision.saturating_add(1), ..latest };
         let mut new = old.clone();
         new.attributes.extend([record.attribute()]);
-        Ok(new)
+        Ok((new, (!change.is_empty()).then_some(condition)))
     }
 
     /// The JWKS of a ring for anybody, from this member's own state. None both if the ring does not exist and if it is not
@@ -166,9 +118,7 @@ impl Objects {
             .lookup
             .read_rings(|rings| Some(rings.get(partition?, &ring.parse().ok()?)?.published_jwks()?.into())))
     }
-}
 
-impl Objects {
     /// None if the change will be refused anyway. A damaged envelope must not keep its object from being deleted.
     pub(super) fn record_if_changeable(
         &self,
@@ -235,7 +185,7 @@ impl Objects {
         let Some(name) = self.cx.active_content(placement.partition, object) else { return Ok(()) };
         let record = self.keyring.record(name)?;
         let (Some(version), Some(algorithm)) = (version_of(&record), record.algorithm) else { return Ok(()) };
-        let Ring { objects, versions } = self.names.ring_of(placement.partition, &version).await?;
+        let Ring { condition, versions } = self.names.ring_of(placement.partition, &version).await?;
         if versions.last().is_none_or(|(_, newest)| *newest != object) {
             return Ok(());
         }
@@ -257,7 +207,6 @@ impl Objects {
         let change = Change { request: self.cx.own_request()?, watermark: 0 };
         let key = NewObject::Generated(algorithm).batch_part(&template, change.request)?;
         // Programs that rotate at the same time get one version, as among themselves.
-        let condition = Condition { unused: [(A::ID, next.id().into())].into(), except: objects };
         let request = SlotRequest::Create {
             change,
             keep: Persistence::Replicated,

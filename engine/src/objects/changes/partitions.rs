@@ -3,10 +3,10 @@
 
 use crate::context::rejection_failure;
 use crate::objects::Objects;
-use keyraft_core::domain::{AttributeValue as V, ManagementChange, ObjectId, PartitionChange, PartitionId};
+use keyraft_core::domain::{AttributeValue as V, ManagementChange, ObjectId, PartitionChange, PartitionId, RingChange, RingRecord};
 use keyraft_core::limits;
-use keyraft_policy::names::{Origin, usage_in_ring};
-use keyraft_protocol::{ApiResult, ManagementRequest};
+use keyraft_policy::names::{Origin, usage_in_ring, version_of};
+use keyraft_protocol::{ApiError, ApiResult, FailureKind, ManagementRequest};
 use keyraft_state::{PartitionRejection, Rejection};
 use tokio::sync::MutexGuard;
 
@@ -47,12 +47,25 @@ impl Objects {
             // One that is still being created would arrive unchecked.
             let name = self.cx.active_content(from, *object);
             let name = name.ok_or_else(|| rejection_failure(&Rejection::NoSuchObject(*object)))?;
-            self.names.check_known(&self.keyring.content(name)?, Origin::Elsewhere, &permit)?;
+            let content = self.keyring.content(name)?;
+            self.names.check_known(&content, Origin::Elsewhere, &permit)?;
+            // A move keeps the record of a version, whose settings could then replace those of the ring there.
+            if let Some(version) = version_of(&content.record)
+                && let Some(there) = self.lookup.ring_record(permit.partition(), &version)
+                && self.lookup.ring_record(from, &version).is_some_and(|here| here.settings != there.settings)
+            {
+                let text = format!(
+                    "both partitions have a key ring '{}', with different settings: first make them equal with 'keyraft \
+                     key-ring set'",
+                    version.ring
+                );
+                return Err(ApiError::new(FailureKind::Refused, text));
+            }
         }
         self.prevent_fallback_by_move(from, objects, permit.partition()).await.map(|()| Some(turn))
     }
 
-    /// The same before objects move to another partition.
+    /// See [`Self::prevent_fallback`]. A version also takes the present settings of its ring along.
     async fn prevent_fallback_by_move(
         &self,
         from: PartitionId,
@@ -61,10 +74,14 @@ impl Objects {
     ) -> ApiResult<()> {
         let permit = &self.permits.of_operator(from)?;
         for object in objects {
+            let Some(record) = self.record_if_changeable(from, *object, false) else { continue };
+            let own = RingRecord::of(&record.attributes).unwrap_or_default();
+            let latest = version_of(&record).and_then(|version| self.lookup.ring_record(from, &version));
+            if latest.is_some_and(|latest| latest.settings != own.settings) {
+                self.change_on_behalf(permit, *object, RingChange::default().attribute()).await?;
+            }
             self.prevent_fallback(permit, *object, false).await?;
-            if let Some(record) = self.record_if_changeable(from, *object, false)
-                && self.names.is_superseded(to, &record, false).await?
-            {
+            if self.names.is_superseded(to, &record, false).await? {
                 self.change_on_behalf(permit, *object, (usage_in_ring(&record), V::Bool(false))).await?;
             }
         }

@@ -301,6 +301,11 @@ impl<'a> Destination<'a> {
     pub fn new(permit: &'a Permit<'a>) -> Self {
         Self { permit, protected: false, is_recorded: false, condition: None, origin: Origin::Elsewhere }
     }
+
+    /// For objects from a backup or another group.
+    pub fn of_transfer(permit: &'a Permit<'a>, protected: bool) -> Self {
+        Self { protected, origin: Origin::Transferred, ..Self::new(permit) }
+    }
 }
 
 impl Creation {
@@ -390,13 +395,12 @@ impl Creation {
         failpoints::point("create.checked").await;
         let ids = self.primary.take_ids(source.count()).await?;
         let mut created = self.create_on_token(source, generation, permit).await?;
-        if source.existed_before() {
-            let was_deleted = matches!(source, ObjectSource::Kept(_));
-            for EnvelopeContent { record, .. } in &mut created {
-                if Box::pin(self.names.is_superseded(permit.partition(), record, was_deleted)).await? {
-                    let usage = usage_in_ring(record);
-                    record.attributes.insert(usage, V::Bool(false));
-                }
+        let (partition, was_deleted) = (permit.partition(), matches!(origin, Origin::Kept));
+        for EnvelopeContent { record, .. } in &mut created {
+            Box::pin(self.names.enter_ring(partition, record, origin)).await?;
+            if source.existed_before() && Box::pin(self.names.is_superseded(partition, record, was_deleted)).await? {
+                let usage = usage_in_ring(record);
+                record.attributes.insert(usage, V::Bool(false));
             }
         }
         let mut names = Ok(());

@@ -200,7 +200,7 @@ mod tests {
                 (A::LABEL, V::Bytes(label.into())),
                 (A::ID, V::Bytes(name.id().into())),
                 (A::SIGN, V::Bool(true)),
-                RingRecord { created, is_announced: true, revision: 0, settings }.attribute(),
+                RingRecord { created, is_announced: true, settings, ..RingRecord::default() }.attribute(),
             ]);
             let (class, algorithm) = (ObjectClass::PrivateKey, Some(KeyAlgorithm::Ed25519));
             ObjectRow { object: ObjectId(number.into()), class, algorithm, attributes, warnings: Vec::new() }

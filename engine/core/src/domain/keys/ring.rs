@@ -2,7 +2,7 @@
 //!
 //! The group stores no ring. Each version has a [`RingRecord`] with the settings that the ring had when the version was
 //! created or last changed, and the record with the highest revision counts. So a change of the settings is one change of
-//! one key, and an old version that is restored does not bring its old settings back.
+//! one key. A key that enters a ring gets the ring's settings: see [`RingRecord::entering`].
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::UnixMillis;
 use crate::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, KeyState, ObjectClass, can_have_usage,
+    AttributeType as A, AttributeValue as V, Attributes, Curve, KeyAlgorithm, KeyState, ObjectClass, can_have_usage,
     listed,
 };
 use crate::limits::{RING_NAME_MAX_BYTES, RING_ROTATION_SECONDS, TEXT_MAX_BYTES};
@@ -24,6 +24,25 @@ use crate::{codec, duration};
 pub const RING_ID_PREFIX: &str = "key-ring/";
 /// The label of a version's HMAC key is that of the version, and this.
 const HMAC_SUFFIX: &str = "/hmac";
+
+/// The types of a fixed size that OpenBao's transit keys and rings have in common, its default first: the name, and the
+/// number in its backups.
+pub const TRANSIT_TYPES: [(&str, u32, KeyAlgorithm); 9] = [
+    ("aes256-gcm96", 0, KeyAlgorithm::Aes { bits: 256 }),
+    ("aes128-gcm96", 8, KeyAlgorithm::Aes { bits: 128 }),
+    ("ecdsa-p256", 1, KeyAlgorithm::Ec(Curve::P256)),
+    ("ecdsa-p384", 6, KeyAlgorithm::Ec(Curve::P384)),
+    ("ecdsa-p521", 7, KeyAlgorithm::Ec(Curve::P521)),
+    ("ed25519", 2, KeyAlgorithm::Ed25519),
+    ("rsa-2048", 3, KeyAlgorithm::Rsa { bits: 2048 }),
+    ("rsa-3072", 9, KeyAlgorithm::Rsa { bits: 3072 }),
+    ("rsa-4096", 4, KeyAlgorithm::Rsa { bits: 4096 }),
+];
+
+/// The type with a name of [`TRANSIT_TYPES`].
+pub fn transit_type(name: &str) -> Option<KeyAlgorithm> {
+    TRANSIT_TYPES.iter().find(|row| row.0 == name).map(|row| row.2)
+}
 
 /// The name of a key ring: letters, digits, `-`, `_` and `.`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
@@ -350,9 +369,23 @@ pub struct RingRecord {
     /// Counts the changes of the settings.
     pub revision: u32,
     pub settings: RingSettings,
+    /// True if the settings came with a version that was restored, or copied from another group, and the ring was neither
+    /// rotated nor configured since.
+    pub is_transferred: bool,
 }
 
 impl RingRecord {
+    /// What becomes of a key's own record when it enters a ring that has `latest`, or begins one. Only the first version
+    /// chooses the settings. But the versions of a ring can be transferred in any order, and the later settings then count.
+    #[must_use]
+    pub fn entering(self, latest: Option<Self>, is_transferred: bool) -> Self {
+        let is_transferred = is_transferred && latest.is_none_or(|ring| ring.is_transferred);
+        let kept = latest.filter(|ring| !is_transferred || ring.revision >= self.revision);
+        let own = if is_transferred { self } else { Self { revision: 0, ..self } };
+        let is_announced = latest.is_some_and(|ring| ring.settings.publishes_jwks);
+        Self { created: self.created, is_announced, is_transferred, ..kept.unwrap_or(own) }
+    }
+
     /// That of a key, or in a template.
     pub fn of(attributes: &Attributes) -> Option<Self> {
         decode(attributes, A::RING)
@@ -436,6 +469,26 @@ mod tests {
         assert_eq!(change(Some(0), Some(0)).apply(set, AES, 3), Ok(RingSettings::default()));
         assert_eq!(change(None, None).apply(set, AES, 1), Ok(set), "the newest versions were deleted");
         assert_eq!(change(Some(2), Some(4)).beyond(set), change(None, Some(4)));
+    }
+
+    #[test]
+    fn entering_key_brings_settings_only_to_a_new_ring_or_to_one_that_is_being_transferred() {
+        let record = |revision, min_decryption_version, is_transferred| {
+            let settings = RingSettings { min_decryption_version, ..RingSettings::default() };
+            RingRecord { revision, settings, is_transferred, ..RingRecord::default() }
+        };
+        let key = record(5, 1, false);
+        for (ring, is_transferred, expected) in [
+            (None, false, record(0, 1, false)),
+            (None, true, record(5, 1, true)),
+            (Some(record(2, 3, false)), false, record(2, 3, false)),
+            (Some(record(2, 3, false)), true, record(2, 3, false)),
+            (Some(record(2, 3, true)), false, record(2, 3, false)),
+            (Some(record(2, 3, true)), true, record(5, 1, true)),
+            (Some(record(5, 3, true)), true, record(5, 3, true)),
+        ] {
+            assert_eq!(key.entering(ring, is_transferred), expected, "{ring:?} {is_transferred}");
+        }
     }
 
     #[test]
