@@ -1,11 +1,11 @@
 //! The JSON in a transit backup. Its policy has the settings and the visible versions, and its archive has all versions
 //! that were not trimmed.
 
-use super::{HMAC_KEY, Key, NO_PRIVATE_KEY, TYPES, TransitKey, Version};
+use super::{HMAC_KEY, Key, NO_PRIVATE_KEY, TransitKey, Version};
 use super::{bare_key, check_count, decode, in_version, of_type, parse};
 use crate::keys;
 use crate::problem::{Problem, Result};
-use keyraft_core::domain::{KeyAlgorithm, RingSettings};
+use keyraft_core::domain::{KeyAlgorithm, RingSettings, TRANSIT_TYPES};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -116,12 +116,12 @@ pub(super) fn read(json: &[u8]) -> Result<TransitKey> {
 impl Policy<'_> {
     /// From 10 on, OpenBao and Vault number the types differently. In both, only HMAC keys have a size.
     fn algorithm(&self) -> Result<KeyAlgorithm> {
-        let known = TYPES.iter().find(|(number, ..)| *number == self.r#type);
+        let known = TRANSIT_TYPES.iter().find(|(_, number, _)| *number == self.r#type);
         let what = match (self.r#type, known) {
             _ if self.convergent_encryption => "a key for convergent encryption",
             _ if self.derived => "a derived key",
             (10 | 11, _) if self.key_size > 0 => return Ok(HMAC_KEY),
-            (..10, Some((.., algorithm))) => return Ok(*algorithm),
+            (_, Some((.., algorithm))) => return Ok(*algorithm),
             (5, _) => "a key for ChaCha20",
             (11, _) => "a key for XChaCha20",
             _ => "a key for ML-DSA or CMAC, a key in another system, or one of an unknown type",

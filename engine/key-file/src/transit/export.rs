@@ -1,11 +1,11 @@
 //! The answer to an export of a transit key, or only its `data`.
 
-use super::{HMAC_KEY, Key, NO_PRIVATE_KEY, TYPES, TransitKey, Version};
+use super::{HMAC_KEY, Key, NO_PRIVATE_KEY, TransitKey, Version};
 use super::{bare_key, check_count, decode, in_version, is_hmac, of_type, parse};
 use crate::contents::KeyFile;
 use crate::password::Passwords;
 use crate::problem::{Problem, Result, shown};
-use keyraft_core::domain::KeyAlgorithm;
+use keyraft_core::domain::{KeyAlgorithm, transit_type};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub(super) fn read(json: &str, named: Option<KeyAlgorithm>) -> Result<TransitKey
         return Err(Problem::Format("only the description of a transit key", "read transit/backup/NAME"));
     }
     let Export { name, r#type, keys } = parse(data, WHAT)?;
-    let Some(&(.., algorithm)) = TYPES.iter().find(|(_, name, _)| *name == r#type) else {
+    let Some(algorithm) = transit_type(&r#type).or((r#type == "hmac").then_some(HMAC_KEY)) else {
         return Err(Problem::TransitKey(format!("a key of the type {}", shown(&r#type))));
     };
     if keys.first_key_value().is_none_or(|(number, _)| *number == 0) {

@@ -12,7 +12,7 @@ mod tests;
 use crate::contents::Content;
 use crate::keys;
 use crate::problem::{Problem, Result};
-use keyraft_core::domain::{Curve, KeyAlgorithm, RingSettings};
+use keyraft_core::domain::{KeyAlgorithm, RingSettings};
 use keyraft_core::{limits, text};
 use keyraft_custody::FileError;
 use keyraft_protocol::SecretBytes;
@@ -29,20 +29,8 @@ const DECODED_MARKS: [&str; 2] = [r#"{"policy":{"name":"#, r#"{"archived_keys":{
 /// What precedes the first version number of an export in JSON, in a table and in YAML, without white space.
 const EXPORT_MARKS: [&str; 3] = [r#""keys":{""#, "keysmap[", "data:keys:\""];
 
+/// Stands for the type hmac, whose keys have various lengths.
 const HMAC_KEY: KeyAlgorithm = KeyAlgorithm::GenericSecret { bytes: 32 };
-/// The types that can be imported: the number in backups, and the name in exports. HMAC keys have various lengths.
-const TYPES: [(u32, &str, KeyAlgorithm); 10] = [
-    (0, "aes256-gcm96", KeyAlgorithm::Aes { bits: 256 }),
-    (1, "ecdsa-p256", KeyAlgorithm::Ec(Curve::P256)),
-    (2, "ed25519", KeyAlgorithm::Ed25519),
-    (3, "rsa-2048", KeyAlgorithm::Rsa { bits: 2048 }),
-    (4, "rsa-4096", KeyAlgorithm::Rsa { bits: 4096 }),
-    (6, "ecdsa-p384", KeyAlgorithm::Ec(Curve::P384)),
-    (7, "ecdsa-p521", KeyAlgorithm::Ec(Curve::P521)),
-    (8, "aes128-gcm96", KeyAlgorithm::Aes { bits: 128 }),
-    (9, "rsa-3072", KeyAlgorithm::Rsa { bits: 3072 }),
-    (10, "hmac", HMAC_KEY),
-];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransitKey {

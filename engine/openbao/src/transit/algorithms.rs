@@ -115,16 +115,19 @@ impl SignatureOptions {
             Some("jws") => true,
             Some(_) => return Err(Failure::bad_request("'marshaling_algorithm' must be asn1 or jws")),
         };
-        let hash = match &*hash {
-            "none" if is_prehashed && matches!(padding, Padding::Pkcs1) => None,
-            "none" => {
-                let text =
-                    "hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15";
-                return Err(Failure::bad_request(text));
-            }
-            name => Some(Hash::named(name)?),
-        };
+        let hash = (hash != "none").then(|| Hash::named(&hash)).transpose()?;
         Ok(Self { hash, is_prehashed, padding, is_jws })
+    }
+
+    /// Refuses what no item can be signed with. Ed25519 ignores the hash, so it may have none.
+    pub fn check(&self, key: KeyAlgorithm) -> Result<()> {
+        let is_raw = self.is_prehashed && matches!(self.padding, Padding::Pkcs1);
+        match key {
+            KeyAlgorithm::Ec(_) | KeyAlgorithm::Rsa { .. } if self.hash.is_none() && !is_raw => Err(
+                Failure::bad_request("hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15"),
+            ),
+            _ => key.is_pair().then_some(()).ok_or_else(|| cannot_sign(key)),
+        }
     }
 
     /// The mechanism for a key of this type, and what its token gets.
@@ -201,7 +204,7 @@ pub(super) fn invalid(what: &str, why: &str) -> Failure {
     Failure::bad_request(format_args!("invalid {what}: {why}"))
 }
 
-pub(super) fn cannot_sign(key: KeyAlgorithm) -> Failure {
+fn cannot_sign(key: KeyAlgorithm) -> Failure {
     Failure::bad_request(format_args!("key type {} does not support signing", super::keys::type_name(key)))
 }
 
@@ -215,6 +218,7 @@ mod tests {
     /// The mechanism, and the length of its input.
     fn prepare(key: KeyAlgorithm, options: &str, input_bytes: usize) -> Option<(Mechanism, usize)> {
         let options = SignatureOptions::read(None, &mut Fields::of_query(options)).ok()?;
+        options.check(key).ok()?;
         let (mechanism, input) = options.prepare(key, vec![1; input_bytes].into(), false).ok()?;
         Some((mechanism, input.len()))
     }
@@ -243,10 +247,11 @@ mod tests {
     fn other_keys_ignore_the_options_of_rsa() {
         let p521 = KeyAlgorithm::Ec(Curve::P521);
         assert_eq!(prepare(p521, "signature_algorithm=x", 5), Some((Mechanism::plain(CKM_ECDSA), 32)));
+        assert_eq!(prepare(p521, "algorithm=none&prehashed=true", 5), None);
         assert_eq!(prepare(p521, "algorithm=sha3-384", 5).unwrap().1, 48);
         assert_eq!(prepare(p521, "algorithm=x&hash_algorithm=sha1", 5).unwrap().1, 20);
         assert_eq!(
-            prepare(KeyAlgorithm::Ed25519, "salt_length=1", 5),
+            prepare(KeyAlgorithm::Ed25519, "salt_length=1&hash_algorithm=none", 5),
             Some((Mechanism::plain(CKM_EDDSA), 5))
         );
     }

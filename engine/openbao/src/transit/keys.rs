@@ -11,7 +11,7 @@ use keyraft_client::objects::rings::{
     self, Listing, Ring, RingChange, RingError, RingName, RingSettings, RingSpec, Version,
 };
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{Curve, KeyAlgorithm};
+use keyraft_core::domain::{KeyAlgorithm, TRANSIT_TYPES, transit_type};
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_core::text::to_pem;
 use keyraft_core::time_format::format_utc;
@@ -20,23 +20,12 @@ use std::ops::RangeInclusive;
 
 type Objects = ObjectClient<Sender>;
 
-/// The types with a fixed size, the default first, and the name of each in the description of a version.
-const TYPES: [(&str, KeyAlgorithm, &str); 9] = [
-    ("aes256-gcm96", KeyAlgorithm::Aes { bits: 256 }, ""),
-    ("aes128-gcm96", KeyAlgorithm::Aes { bits: 128 }, ""),
-    ("ecdsa-p256", KeyAlgorithm::Ec(Curve::P256), "P-256"),
-    ("ecdsa-p384", KeyAlgorithm::Ec(Curve::P384), "P-384"),
-    ("ecdsa-p521", KeyAlgorithm::Ec(Curve::P521), "P-521"),
-    ("ed25519", KeyAlgorithm::Ed25519, "ed25519"),
-    ("rsa-2048", KeyAlgorithm::Rsa { bits: 2048 }, "rsa-2048"),
-    ("rsa-3072", KeyAlgorithm::Rsa { bits: 3072 }, "rsa-3072"),
-    ("rsa-4096", KeyAlgorithm::Rsa { bits: 4096 }, "rsa-4096"),
-];
-const HMAC_KEY_BYTES: RangeInclusive<u16> = 32..=512;
+/// What `key_size` may be.
+const KEY_SIZES: RangeInclusive<u16> = 32..=512;
 
 /// A ring of a type that OpenBao lacks has keyraft's name for it.
 pub(super) fn type_name(key: KeyAlgorithm) -> String {
-    match TYPES.iter().find(|(_, algorithm, _)| *algorithm == key) {
+    match TRANSIT_TYPES.iter().find(|(.., algorithm)| *algorithm == key) {
         Some((name, ..)) => (*name).into(),
         None if hmac_bytes(key).is_some() => "hmac".into(),
         None => key.to_string(),
@@ -53,16 +42,16 @@ fn hmac_bytes(key: KeyAlgorithm) -> Option<u16> {
 
 fn read_type(fields: &mut Fields<'_>) -> Result<KeyAlgorithm> {
     let name = fields.text("type")?;
-    match (name.as_deref().unwrap_or(TYPES[0].0), fields.number::<u16>("key_size")?.unwrap_or(0)) {
-        ("hmac", bytes) if HMAC_KEY_BYTES.contains(&bytes) => Ok(KeyAlgorithm::GenericSecret { bytes }),
+    match (name.as_deref().unwrap_or(TRANSIT_TYPES[0].0), fields.number::<u16>("key_size")?.unwrap_or(0)) {
+        ("hmac", bytes) if KEY_SIZES.contains(&bytes) => Ok(KeyAlgorithm::GenericSecret { bytes: bytes.max(rings::HMAC_KEY_BYTES) }),
         (name, 0) if name != "hmac" => {
-            TYPES.iter().find(|row| row.0 == name).map(|row| row.1).ok_or_else(|| {
-                let names = TYPES.map(|(name, ..)| name).join(", ");
+            transit_type(name).ok_or_else(|| {
+                let names = TRANSIT_TYPES.map(|(name, ..)| name).join(", ");
                 Failure::unsupported("this key type", format_args!("use {names} or hmac"))
             })
         }
         _ => {
-            let (min, max) = HMAC_KEY_BYTES.into_inner();
+            let (min, max) = KEY_SIZES.into_inner();
             Err(Failure::bad_request(format_args!(
                 "the type hmac, and no other, has a key_size of {min} to {max} bytes"
             )))
@@ -211,6 +200,6 @@ fn describe_version(version: &Version) -> Value {
         Some(public) if key == KeyAlgorithm::Ed25519 => BASE64.encode(public.key()),
         _ => to_pem("PUBLIC KEY", spki),
     };
-    let name = TYPES.iter().find(|row| row.1 == key).map_or_else(|| key.to_string(), |row| row.2.into());
+    let name = type_name(key).replace("ecdsa-p", "P-");
     json!({ "name": name, "public_key": public_key, "creation_time": format_utc(created), "certificate_chain": "" })
 }

@@ -160,7 +160,7 @@ impl<'a> Import<'a> {
             let namesakes = all[all.partition_point(|it| it.name.number < *number)..].iter();
             for existing in namesakes.take_while(|it| it.name.number == *number) {
                 let is_same = match (key, hmac_key) {
-                    (Some(key), _) => self.is_equal(existing.key.object, key).await?,
+                    (Some(key), _) => self.is_equal(existing.key.object, &padded(key)).await?,
                     // Only its origin and its type tie a version to an export of HMAC keys.
                     (None, Some(hmac_key)) => {
                         let as_key = Key { algorithm: existing.algorithm, ..hmac_key.clone() };
@@ -286,18 +286,19 @@ impl<'a> Import<'a> {
 
 impl Addition<'_> {
     fn objects(&self, spec: &RingSpec) -> impl Iterator<Item = (NewObject, Attributes)> + use<> {
-        let new = |key: &Key| NewObject::Key(key.algorithm, key.value.clone());
-        let key = self.key.map(|key| (new(key), spec.template(&self.name, self.created)));
-        key.into_iter().chain(self.hmac_key.map(|key| (new(&padded(key)), hmac_key_template(&self.name))))
+        let new = |key: Key| NewObject::Key(key.algorithm, key.value);
+        let key = self.key.map(|key| (new(padded(key)), spec.template(&self.name, self.created)));
+        key.into_iter().chain(self.hmac_key.map(|key| (new(padded(key)), hmac_key_template(&self.name))))
     }
 }
 
 /// The same HMAC key with at least [`HMAC_KEY_BYTES`]. HMAC itself fills a key with zeros to the block of its hash, and
-/// no block is shorter, so all MACs stay the same.
+/// no block is shorter, so all MACs stay the same. Other keys stay as they are.
 fn padded(key: &Key) -> Key {
     let (bytes, given) = (HMAC_KEY_BYTES, &key.value.0);
     let mut value = SecretBytes(vec![0_u8; bytes.into()].into());
-    let Some(start) = value.0.get_mut(..given.len()) else { return key.clone() };
+    let is_hmac_key = matches!(key.algorithm, KeyAlgorithm::GenericSecret { .. });
+    let Some(start) = value.0.get_mut(..given.len()).filter(|_| is_hmac_key) else { return key.clone() };
     start.copy_from_slice(given);
     Key { algorithm: KeyAlgorithm::GenericSecret { bytes }, value, public_key: None }
 }

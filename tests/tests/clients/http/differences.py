@@ -87,12 +87,10 @@ def minimum_below_the_trimmed_versions(request, key, reference):
     return request
 
 
-@refusal("hashes", 400)
-def ed25519_without_a_hash(request, key):
-    fields = request.fields
-    is_none = request.path.endswith("/none") or "none" in (fields.get("hash_algorithm"), fields.get("algorithm"))
-    is_raw = fields.get("prehashed") in (True, "true") and fields.get("signature_algorithm") == "pkcs1v15"
-    return key and key["type"] == "ed25519" and request.route in ("transit/sign", "transit/verify") and is_none and not is_raw
+@adjustment("HMACs")
+def short_hmac_keys(request, openbao, keyraft):
+    if "key_size" in data_of(openbao):
+        set_field(openbao, "key_size", max(64, data_of(openbao)["key_size"]))
 
 
 @adjustment("batches")

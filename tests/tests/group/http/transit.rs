@@ -3,7 +3,8 @@
 
 use data_encoding::{BASE64, BASE64URL_NOPAD, HEXLOWER};
 use keyraft_core::limits::{OPERATION_DATA_MAX_BYTES, RANDOM_MAX_BYTES};
-use keyraft_tests::TokenKind::Embedded;
+use keyraft_tests::TokenKind::{Embedded, SoftHsm};
+use keyraft_tests::commands::run_lines;
 use keyraft_tests::http::{HttpClient, HttpGroup};
 use serde_json::{Value, json};
 
@@ -40,6 +41,26 @@ async fn transit_has_the_formats_and_conventions_of_openbao() {
     check_batches(client);
     check_refusals(client);
     check_conventions(&http, client);
+}
+
+#[tokio::test]
+async fn each_kind_of_ring_works_on_softhsm() {
+    let http = HttpGroup::form(&[SoftHsm]).await;
+    // SoftHSM cannot unwrap Ed25519 keys.
+    run_lines(&http, "option set allow_inmemory_import true").await;
+    let client = &mut http.client(0, &http.add_client("shop").await);
+    for key in ["aes256-gcm96", "ecdsa-p384", "ed25519", "rsa-2048", "hmac"] {
+        write(client, &format!("keys/{key}"), json!({ "type": key, "key_size": if key == "hmac" { 32 } else { 0 } }));
+        write(client, &format!("keys/{key}/rotate"), Value::Null);
+        let signs = !["aes256-gcm96", "hmac"].contains(&key);
+        for (route, field) in [("hmac", "hmac")].into_iter().chain(signs.then_some(("sign", "signature"))) {
+            let mut body = json!({ "input": MESSAGE, "algorithm": "sha2-512" });
+            body[field] = write(client, &format!("{route}/{key}"), body.clone())[field].take();
+            assert_eq!(write(client, &format!("verify/{key}"), body)["valid"], true, "{route}/{key}");
+        }
+    }
+    let sealed = write(client, "encrypt/aes256-gcm96", json!({ "plaintext": MESSAGE }));
+    assert_eq!(write(client, "decrypt/aes256-gcm96", sealed)["plaintext"], MESSAGE);
 }
 
 fn check_encryption(client: &mut HttpClient) {
@@ -161,7 +182,7 @@ fn check_signatures(http: &HttpGroup, client: &mut HttpClient) {
         aws_lc_rs::signature::UnparsedPublicKey::new(&aws_lc_rs::signature::ED25519, decoded(&public_key));
     for (input, message) in [(MESSAGE, "a message"), ("", "")] {
         let signature =
-            write(client, "sign/ed", json!({ "input": input, "prehashed": true }))["signature"].take();
+            write(client, "sign/ed", json!({ "input": input, "prehashed": true, "hash_algorithm": "none" }))["signature"].take();
         public_key.verify(message.as_bytes(), &decoded(&signature)).expect("is pure Ed25519");
         assert_eq!(
             write(client, "verify/ed", json!({ "input": input, "signature": signature }))["valid"],
@@ -174,7 +195,7 @@ fn check_signatures(http: &HttpGroup, client: &mut HttpClient) {
 }
 
 fn check_hmacs(client: &mut HttpClient) {
-    assert_eq!(write(client, "keys/mac", json!({ "type": "hmac", "key_size": 48 }))["key_size"], 48);
+    assert_eq!(write(client, "keys/mac", json!({ "type": "hmac", "key_size": 80 }))["key_size"], 80);
     for (path, input, bytes) in [("mac", MESSAGE, 32), ("k/sha2-512", "", 64), ("ed/sha3-224", MESSAGE, 28)] {
         let hmac = write(client, &format!("hmac/{path}"), json!({ "input": input }))["hmac"].take();
         let (whole, verify) = (decoded(&hmac), format!("verify/{path}"));
