@@ -98,7 +98,9 @@ impl Connection {
             ("auth", _) => crate::auth::answer(&*self.member, &self.sessions, &mut request).boxed().await,
             ("sys", None) => sys::answer_anybody(&*self.member, &mut request),
             ("sys", Some(_)) => sys::answer(&request),
-            ("transit", Some(session)) => crate::transit::answer(&self.sessions, session, &mut request).await,
+            ("transit", Some(session)) => {
+                crate::transit::answer(&*self.member, &self.sessions, session, &mut request).await
+            }
             ("secret", Some(session)) => crate::kv::answer(session, &mut request).boxed().await,
             _ => Err(Failure::unknown_route()),
         };

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use keyraft_client::objects::SendRequest;
-use keyraft_core::domain::{ApplicationName, LoginProof, Name, TokenText, ValidToken};
+use keyraft_core::domain::{ApplicationName, LoginProof, Name, PartitionId, RingName, TokenText, ValidToken};
 use keyraft_protocol::{Answer, ApiResult, ClientRequest};
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,10 +31,12 @@ pub trait Member: Send + Sync {
     /// Ends a token at all members.
     fn revoke<'a>(&'a self, token: &'a str) -> BoxFuture<'a, ApiResult<()>>;
 
-    /// A number that changes whenever this member applies a change of keys, rings, clients, grants or partitions. It
-    /// should not change with values or logins. None if such a change may have been answered that the member has not
-    /// applied: while one is pending, and while the member is out of sync. It is read for each request.
+    /// A number that grows whenever this member applies a change of clients, grants or partitions. None while it may lack
+    /// such a change that has been answered. It is read for each request.
     fn change_marker(&self) -> Option<u64>;
+
+    /// The same for the versions of one key ring. It counts only while there is a [`Self::change_marker`].
+    fn ring_marker(&self, partition: PartitionId, ring: &RingName) -> Option<u64>;
 
     /// Whether it serves, from its own state.
     fn health(&self) -> Health;

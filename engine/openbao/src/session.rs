@@ -114,11 +114,12 @@ impl Sessions {
         &self,
         session: &Session,
         name: RingName,
-    ) -> RingResult<(Arc<Ring>, Listing)> {
+        ring_marker: Option<u64>,
+    ) -> RingResult<(Ring, Listing)> {
         let key = (session.client.clone(), session.objects.partition(), name);
         let kept = self.rings.lock().by_name.get(&key).cloned();
-        let (ring, counted) = kept.unwrap_or_else(|| (Arc::new(Ring::new(key.2.clone())), 0));
-        ring.follow(session.marker);
+        let (shared, counted) = kept.unwrap_or_else(|| (Arc::new(Ring::new(key.2.clone())), 0));
+        let ring = shared.follow(session.marker.zip(ring_marker).map(|(grants, ring)| grants + ring));
         let listing = ring.open(&session.objects).await?;
         let versions = listing.versions.len();
         if versions != counted {
@@ -126,7 +127,7 @@ impl Sessions {
             if rings.versions + versions > KEPT_VERSIONS_MAX {
                 *rings = Rings::default();
             }
-            let replaced = rings.by_name.insert(key, (ring.clone(), versions)).map_or(0, |(_, count)| count);
+            let replaced = rings.by_name.insert(key, (shared, versions)).map_or(0, |(_, count)| count);
             rings.versions = rings.versions + versions - replaced;
         }
         Ok((ring, listing))

@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use cryptoki_sys::CKR_ACTION_PROHIBITED;
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Feature, ObjectClass,
-    ObjectId, PartitionId, RingRecord, RingVersion,
+    AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, EnvelopeContent, Feature,
+    ObjectClass, ObjectId, PartitionId, RingRecord, RingVersion,
 };
 use keyraft_policy::Permit;
 use keyraft_policy::key_values::may_match;

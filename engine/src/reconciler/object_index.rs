@@ -8,7 +8,7 @@ use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{Attributes, EnvelopeContent, ObjectId, Version};
 use keyraft_policy::Permit;
 use keyraft_policy::key_uses::may_see;
-use keyraft_state::State;
+use keyraft_state::{Phase, State};
 use parking_lot::{RwLock, RwLockReadGuard};
 use std::sync::Arc;
 
@@ -22,9 +22,12 @@ pub struct ObjectIndex {
 }
 
 impl ObjectIndex {
-    /// Adds an object, or replaces an older version.
+    /// Adds an object whose creation is not applied yet.
     pub fn enter(&self, object: ObjectId, version: Version, content: &EnvelopeContent) {
         let entry = self.hasher().entry_of_content(version, content);
+        if let Some(part) = &entry.ring {
+            self.rings.write().set_pending(object, None, part);
+        }
         self.entries.write().insert(object, entry);
     }
 
@@ -59,9 +62,13 @@ impl ObjectIndex {
         for (object, entry) in &entries {
             let partition = state.partitions().placement(*object).partition;
             let is_active = state.content_in(partition, *object).is_some();
+            let is_pending = state.object(*object).is_some_and(|row| matches!(row.phase, Phase::Creating(_)));
             let part = entry.as_ref().filter(|entry| is_active && entry.ring.is_some());
             // Every use of a key reads the rings, so other objects do not lock them.
-            if part.is_some() || self.rings().has(*object) {
+            if let Some(pending) = entry.as_ref().filter(|_| is_pending).and_then(|entry| entry.ring.as_ref())
+            {
+                self.rings.write().set_pending(*object, Some(partition), pending);
+            } else if part.is_some() || self.rings().has(*object) {
                 self.rings.write().set(*object, part.map(|entry| (partition, entry.clone())));
             }
         }

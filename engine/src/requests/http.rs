@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt, ready};
-use keyraft_core::domain::Name;
+use keyraft_core::domain::{Name, PartitionId, RingName};
 use keyraft_protocol::frames::blocking::Pipe;
 use keyraft_protocol::{Answer, ApiError, ApiResult, ClientRequest, FailureKind, InDoubt, Request};
 
@@ -71,12 +71,16 @@ impl Service {
         self.0.execute_and_record(client, request).boxed().await
     }
 
-    /// A number that changes with keys, grants and partitions, but not with values or access tokens. None if another
-    /// member may have answered such a change that this one has not applied. A change is answered only after the members
-    /// in sync have applied it, or at least the first of its two entries.
-    pub fn key_change_marker(&self) -> Option<u64> {
+    /// A number that grows with clients, grants and partitions, but not with objects or access tokens. None if another
+    /// member may have answered such a change that this one has not applied.
+    pub fn change_marker(&self) -> Option<u64> {
         self.0.serving.check_may_answer().ok()?;
-        self.0.cx.state.settled_keys().map(|index| index.0)
+        Some(self.0.cx.state.read(|state| state.access().changed().0))
+    }
+
+    /// The same for the versions of one key ring.
+    pub fn ring_marker(&self, partition: PartitionId, ring: &RingName) -> Option<u64> {
+        self.0.objects.lookup.read_rings(|rings| rings.marker(partition, ring))
     }
 
     /// The JWKS of a key ring that is published, which needs no login and no quorum.

@@ -4,7 +4,7 @@
 use crate::life::HttpPort;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
-use keyraft_core::domain::{LoginProof, Name, ValidToken};
+use keyraft_core::domain::{LoginProof, Name, PartitionId, RingName, ValidToken};
 use keyraft_core::limits::JWKS_CACHE_LIFE;
 use keyraft_engine::member::Service;
 use keyraft_engine::transport::{Caller, ConnectionId, Handler, ThisMember};
@@ -69,7 +69,11 @@ impl Member for SimulatedMember {
     }
 
     fn change_marker(&self) -> Option<u64> {
-        self.0.key_change_marker()
+        self.0.change_marker()
+    }
+
+    fn ring_marker(&self, partition: PartitionId, ring: &RingName) -> Option<u64> {
+        self.0.ring_marker(partition, ring)
     }
 
     fn health(&self) -> Health {

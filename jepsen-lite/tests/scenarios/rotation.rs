@@ -5,8 +5,8 @@ use cryptoki_sys::CKM_AES_GCM;
 use keyraft_client::objects::create_request;
 use keyraft_client::objects::rings::{Ring, RingChange, RingSettings, RingSpec};
 use keyraft_core::domain::{
-    KeyAlgorithm, RingRecord,    AttributeType as A, AttributeValue as V, Attributes, Generation, GroupOption, Mechanism, ObjectId,
-    Parameters, RotationInterval, RotationReason, UseKind,
+    AttributeType as A, AttributeValue as V, Attributes, Generation, GroupOption, KeyAlgorithm, Mechanism,
+    ObjectId, Parameters, RingRecord, RotationInterval, RotationReason, UseKind,
 };
 use keyraft_core::limits::*;
 use keyraft_engine::member::data_dir;
@@ -225,8 +225,7 @@ fn key_ring_rotates_once_for_each_period_whatever_the_clocks_say() {
 fn key_ring_that_cannot_rotate_by_its_schedule_is_reported() {
     scenario(1, |group| {
         let settings = RingSettings { rotation_seconds: 3600, ..RingSettings::default() };
-        let spec =
-            RingSpec { settings, ..RingSpec::new(KeyAlgorithm::Aes { bits: 256 }) };
+        let spec = RingSpec { settings, ..RingSpec::new(KeyAlgorithm::Aes { bits: 256 }) };
         let (ring, objects) = (Ring::new("orders".parse().expect("is a name")), group.socket(0).objects());
         let newest = group.run(async move {
             ring.create(&objects, &spec).await.expect("is created");
@@ -237,7 +236,9 @@ fn key_ring_that_cannot_rotate_by_its_schedule_is_reported() {
         group.machine(0).skew.set_wall(7_200_000);
         group.advance(Duration::from_secs(40));
         assert_eq!(group.logged("its newest version was deleted"), 1);
-        let Ok(Answer::OpenItems(open)) = group.call(0, ClientRequest::OpenItems) else { panic!("no answer") };
+        let Ok(Answer::OpenItems(open)) = group.call(0, ClientRequest::OpenItems) else {
+            panic!("no answer")
+        };
         assert_eq!(open.overdue_rings, [(name("default"), "orders".parse().expect("is a name"))]);
     });
 }
@@ -254,8 +255,10 @@ fn change_of_settings_and_rotation_at_the_same_time_both_hold() {
             let objects = group.socket(1).objects();
             let rotation = group.spawn(async move { ring().rotate(&objects, None).await });
             group.wait_held_at(point);
-            let (change, objects) =
-                (RingChange { rotation_seconds: Some(seconds), ..RingChange::default() }, group.socket(2).objects());
+            let (change, objects) = (
+                RingChange { rotation_seconds: Some(seconds), ..RingChange::default() },
+                group.socket(2).objects(),
+            );
             let changed = group.spawn(async move { ring().configure(&objects, change).await });
             group.advance(Duration::from_millis(200));
             group.release(point);
@@ -266,7 +269,8 @@ fn change_of_settings_and_rotation_at_the_same_time_both_hold() {
         let (listing, late) = group.run(async move {
             let listing = ring().describe(&objects).await.expect("exists");
             let change = RingChange { deletion_allowed: Some(true), ..RingChange::default() };
-            let late = objects.set_attributes(listing.versions[1].key.object, &[change.attribute()].into()).await;
+            let late =
+                objects.set_attributes(listing.versions[1].key.object, &[change.attribute()].into()).await;
             (listing, late)
         });
         // Running programs read only the newest version.

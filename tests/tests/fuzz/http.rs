@@ -6,7 +6,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
-use keyraft_client::objects::rings::{RingSpec, RingVersion};
+use keyraft_client::objects::rings::{RingName, RingSpec, RingVersion};
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue, Curve, KeyAlgorithm, LogIndex, LoginProof, Name,
     ObjectId, ValidToken,
@@ -91,6 +91,10 @@ impl Member for AnyToken {
     }
 
     fn change_marker(&self) -> Option<u64> {
+        Some(1)
+    }
+
+    fn ring_marker(&self, _: keyraft_core::domain::PartitionId, _: &RingName) -> Option<u64> {
         Some(1)
     }
 

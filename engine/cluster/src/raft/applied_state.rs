@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId, RequestId};
@@ -23,8 +22,6 @@ const VALUE_RECONCILE_DELAY: Duration = Duration::from_millis(100);
 /// and finds the envelope of every object in it.
 pub struct AppliedState {
     live: RwLock<Arc<Checkpoint>>,
-    /// The index of the last batch of entries that may have changed keys. It is written under the lock of `live`.
-    keys_changed: AtomicU64,
     applied: watch::Sender<LogIndex>,
     last_non_routine: watch::Sender<LogIndex>,
     changes: Mutex<PendingChanges>,
@@ -33,15 +30,6 @@ pub struct AppliedState {
     /// See [`Self::seek_outcomes`].
     sought: Mutex<BTreeMap<RequestId, Option<RequestState>>>,
     store: Arc<dyn Store>,
-}
-
-/// What holds for all entries between two states.
-#[derive(Clone, Copy, Default)]
-pub(super) struct BatchKind {
-    /// They are [routine](keyraft_state::Command::is_routine).
-    pub is_routine: bool,
-    /// They change neither keys, nor grants or partitions.
-    pub keeps_keys: bool,
 }
 
 /// What changed since the reconciler last asked.
@@ -166,7 +154,6 @@ impl AppliedState {
         Self {
             data_journal: DataJournal::new(live.clone()),
             live: RwLock::new(live),
-            keys_changed: AtomicU64::new(index.0),
             applied,
             last_non_routine: watch::Sender::new(index),
             changes: Mutex::new(changes),
@@ -190,13 +177,6 @@ impl AppliedState {
     /// The index of the last applied entry that is not [routine](keyraft_state::Command::is_routine).
     pub fn last_non_routine(&self) -> watch::Receiver<LogIndex> {
         self.last_non_routine.subscribe()
-    }
-
-    /// An index since which no entry has changed keys, grants or partitions. None while a change of objects is pending.
-    pub fn settled_keys(&self) -> Option<LogIndex> {
-        let live = self.live.read();
-        let is_settled = live.state.pending_objects().next().is_none();
-        is_settled.then(|| LogIndex(self.keys_changed.load(Ordering::Relaxed)))
     }
 
     /// From now on, [`Self::take_uncommitted`] returns objects.
@@ -304,28 +284,23 @@ impl AppliedState {
         self.live.read().clone()
     }
 
-    /// Publishes a newer state. `data` is None for a snapshot.
+    /// Publishes a newer state. `is_routine` is true if all entries since the last one are. `data` is None for a
+    /// snapshot.
     pub(super) fn publish(
         &self,
         live: Arc<Checkpoint>,
         mut dirty: ChangeSet,
         data: Option<Vec<DataEntry>>,
-        kind: BatchKind,
+        is_routine: bool,
     ) {
         let (index, last) = (index_of(&live), live.last);
-        let routine = data.iter().flatten().filter(|_| kind.is_routine).flat_map(|entry| &entry.changes);
+        let routine = data.iter().flatten().filter(|_| is_routine).flat_map(|entry| &entry.changes);
         let written = routine.filter_map(|change| match change {
             DataChange::Set(object) => Some(object.content.object),
             DataChange::Deleted(_) | DataChange::Purged(_) | DataChange::Withdrawn(..) => None,
         });
         let written = written.collect();
-        let old = {
-            let mut current = self.live.write();
-            if !kind.keeps_keys {
-                self.keys_changed.store(index.0, Ordering::Relaxed);
-            }
-            std::mem::replace(&mut *current, live.clone())
-        };
+        let old = std::mem::replace(&mut *self.live.write(), live.clone());
         self.data_journal.add(live, data);
         // The changes are added after the state is published, so that the reconciler finds them there. They
         // are added before `applied` is updated, so that a read that waited for an index finds its objects.
@@ -335,7 +310,7 @@ impl AppliedState {
         }
         let is_news = changes.add(index, dirty, written);
         drop(changes);
-        if !kind.is_routine {
+        if !is_routine {
             self.last_non_routine.send_replace(index);
         }
         self.applied.send_replace(index);

@@ -5,7 +5,7 @@
 //! to them, so they are pinned while they are written. The garbage collection announces what it is about to
 //! delete, so that nobody stores the same envelope at that moment.
 
-use super::applied_state::{AppliedState, BatchKind, ChangeSet, DataEntry};
+use super::applied_state::{AppliedState, ChangeSet, DataEntry};
 use crate::blocking;
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex};
 use keyraft_core::limits::DISK_SPARE_BYTES;
@@ -205,10 +205,10 @@ impl SnapshotStore {
         contents: Vec<(ContentKey, Envelope)>,
         dirty: ChangeSet,
         data: Vec<DataEntry>,
-        kind: BatchKind,
+        is_routine: bool,
     ) -> io::Result<()> {
         let _pin = self.put(contents).await?;
-        self.state.publish(Arc::new(live), dirty, Some(data), kind);
+        self.state.publish(Arc::new(live), dirty, Some(data), is_routine);
         Ok(())
     }
 
@@ -230,7 +230,7 @@ impl SnapshotStore {
     pub(super) async fn install(&self, checkpoint: Arc<Checkpoint>) -> io::Result<()> {
         self.save(checkpoint.clone()).await?;
         if checkpoint.last > self.state.live().last {
-            self.state.publish(checkpoint, ChangeSet::everything(), None, BatchKind::default());
+            self.state.publish(checkpoint, ChangeSet::everything(), None, false);
         }
         Ok(())
     }

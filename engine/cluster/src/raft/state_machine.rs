@@ -1,6 +1,6 @@
 //! openraft's state machine: applies committed entries to the state, and creates snapshots of it.
 
-use super::applied_state::{AppliedState, BatchKind, ChangeSet, DataEntry};
+use super::applied_state::{AppliedState, ChangeSet, DataEntry};
 use super::snapshot_store::{SnapshotStore, blocking};
 use crate::blocking;
 use futures::{Stream, StreamExt};
@@ -58,7 +58,9 @@ pub(super) struct StateMachine {
 
 impl StateMachine {
     async fn publish(&self, batch: Batch) -> io::Result<()> {
-        self.snapshot_store.publish(batch.live, batch.contents, batch.dirty, batch.data, batch.kind).await?;
+        self.snapshot_store
+            .publish(batch.live, batch.contents, batch.dirty, batch.data, batch.is_routine)
+            .await?;
         for (responder, outcome) in batch.responses {
             responder.send(outcome);
         }
@@ -76,7 +78,8 @@ struct Batch {
     data: Vec<DataEntry>,
     responses: Vec<(ApplyResponder<TypeConfig>, CommandResult)>,
     entries: usize,
-    kind: BatchKind,
+    /// True if all entries are routine.
+    is_routine: bool,
 }
 
 impl Batch {
@@ -89,7 +92,7 @@ impl Batch {
             data: Vec::new(),
             responses: Vec::new(),
             entries: 0,
-            kind: BatchKind { is_routine: true, keeps_keys: true },
+            is_routine: true,
         }
     }
 
@@ -106,7 +109,7 @@ impl Batch {
         let index = LogIndex(entry.log_id.index);
         self.live.last = Some(entry.log_id);
         self.entries += 1;
-        self.kind.is_routine &= is_routine(&entry);
+        self.is_routine &= is_routine(&entry);
         let outcome = match entry.payload {
             EntryPayload::Blank => CommandResult::Applied,
             EntryPayload::Membership(membership) => {
@@ -119,7 +122,6 @@ impl Batch {
                 } else {
                     None
                 };
-                self.kind.keeps_keys &= keeps_keys(&command);
                 let effects = self.live.state.apply(index, command);
                 request.inspect(|id| state.note_outcome(*id, &self.live.state));
                 self.bytes += effects.contents.iter().map(|(_, e)| e.sealed.len()).sum::<usize>();
@@ -139,12 +141,6 @@ impl Batch {
         }
         self.live.state.extend_history(digest)
     }
-}
-
-/// True for the frequent commands after which everything that was listed about keys and grants still holds.
-fn keeps_keys(command: &Command) -> bool {
-    command.changes_values()
-        || matches!(command, Command::RenewLease(..) | Command::Tokens(_) | Command::ReserveIds { .. })
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {

@@ -30,11 +30,12 @@ fn is_valid(jwt: &str, jwks: &str) -> bool {
     else {
         return false;
     };
-    assert_eq!((&key["alg"], &key["use"]), (&header["alg"], &Value::from("sig")));
+    let alg = if key["kty"] == "RSA" { &Value::Null } else { &header["alg"] };
+    assert_eq!((&key["alg"], &key["use"]), (alg, &Value::from("sig")));
     let (field, signed, signature) =
         (|name: &str| decode(key[name].as_str().expect(name)), signed.as_bytes(), decode(signature));
     let point = || [vec![4], field("x"), field("y")].concat();
-    match key["alg"].as_str().expect("is text") {
+    match header["alg"].as_str().expect("is text") {
         "ES256" => {
             UnparsedPublicKey::new(&aws_lc::ECDSA_P256_SHA256_FIXED, point()).verify(signed, &signature)
         }
@@ -48,6 +49,10 @@ fn is_valid(jwt: &str, jwks: &str) -> bool {
         "PS256" => {
             let public = RsaPublicKeyComponents { n: field("n"), e: field("e") };
             public.verify(&aws_lc::RSA_PSS_2048_8192_SHA256, signed, &signature)
+        }
+        "RS256" => {
+            let public = RsaPublicKeyComponents { n: field("n"), e: field("e") };
+            public.verify(&aws_lc::RSA_PKCS1_2048_8192_SHA256, signed, &signature)
         }
         other => panic!("{other}"),
     }
@@ -106,10 +111,14 @@ async fn each_type_signs_across_rotations_and_pairs_verify_by_their_jwks() {
     );
     let signature =
         run_blocking(rsa.sign(&objects, None, &pss.expect("is PSS"), b"message")).expect("signs").to_string();
-    group
-        .find_key_ring("Keys_1.rsa-2048")
-        .and_then(|ring| ring.verify(b"message", signature.as_bytes()))
-        .expect("verifies");
+    let ring = group.find_key_ring("Keys_1.rsa-2048").expect("exists");
+    ring.verify(b"message", signature.as_bytes()).expect("verifies");
+
+    let signed = BASE64URL_NOPAD.encode(br#"{"alg":"RS256","kid":"Keys_1.rsa-2048:v2"}"#) + ".e30";
+    let pkcs1 = NamedMechanism::RsaPkcsSha256.mechanism(&[], &[]);
+    let signature = run_blocking(rsa.sign(&objects, None, &pkcs1, signed.as_bytes())).expect("signs");
+    let jwt = format!("{signed}.{}", BASE64URL_NOPAD.encode(&signature.bytes));
+    assert!(is_valid(&jwt, &ring.jwks().expect("has public keys")));
 }
 
 #[tokio::test]
@@ -191,6 +200,20 @@ async fn settings_hold_for_programs_that_know_only_keys() {
         assert_eq!((info.rotate_every, info.min_encryption_version), (settings.rotate_every, 2));
     }
 
+    // A key that has such settings before it is renamed into the ring.
+    let mut outside = plain.template(&version(0), None);
+    let names = [A::LABEL, A::ID].map(|name| (name, outside.remove(&name).expect("is named")));
+    outside.extend([RingRecord { revision: 9, ..RingRecord::default() }.attribute()]);
+    let new = [(NewObject::Generated(plain.algorithm), outside)];
+    let created = run_blocking(objects.create_together(&new, &Default::default())).expect("creates");
+    let outside = created.expect("holds")[0].object;
+    run_blocking(objects.set_attributes(outside, &names.into())).expect("renames it");
+    assert_eq!(
+        (ring.versions().expect("lists").len(), ring.info().expect("exists").min_encryption_version),
+        (5, 2)
+    );
+    run_blocking(objects.delete(outside)).expect("deletes");
+
     ring.configure(KeyRingChange::new().min_decryption_version(2)).expect("raises it");
     group.find(&version(4).label()).and_then(|newest| newest.delete()).expect("deletes");
     assert_eq!(
@@ -227,8 +250,7 @@ async fn warm_use_is_one_request_until_the_keys_change() {
     let spec = RingSpec { settings, ..RingSpec::new(KeyAlgorithm::Aes { bits: 128 }) };
     run_blocking(other.create(&objects, &spec)).expect("creates it");
     let encrypt = |stamp| {
-        ring.follow(Some(stamp));
-        run_blocking(ring.encrypt(&counted, None, b"2 apples", b"")).expect("encrypts")
+        run_blocking(ring.follow(Some(stamp)).encrypt(&counted, None, b"2 apples", b"")).expect("encrypts")
     };
     let ciphertext = encrypt(1);
     run_blocking(other.rotate(&objects, None)).expect("rotates");
@@ -244,4 +266,13 @@ async fn warm_use_is_one_request_until_the_keys_change() {
     );
     assert_eq!(counted.requests().1.load(Ordering::Relaxed), 4);
     assert_eq!(encrypt(2).number, 2);
+
+    // Of the items of a batch that the ring refuses, only the first costs a search.
+    let (batch, ecdsa) = (ring.follow(Some(2)), NamedMechanism::EcdsaSha256.mechanism(&[], &[]));
+    let requests = [Some(9), Some(9), None].map(|number| {
+        counted.requests().1.store(0, Ordering::Relaxed);
+        run_blocking(batch.sign(&counted, number, &ecdsa, b"")).expect_err("it has no such key");
+        counted.requests().1.load(Ordering::Relaxed)
+    });
+    assert!(matches!(requests, [1.., 0, 0]), "{requests:?}");
 }

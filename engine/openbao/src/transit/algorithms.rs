@@ -123,9 +123,11 @@ impl SignatureOptions {
     pub fn check(&self, key: KeyAlgorithm) -> Result<()> {
         let is_raw = self.is_prehashed && matches!(self.padding, Padding::Pkcs1);
         match key {
-            KeyAlgorithm::Ec(_) | KeyAlgorithm::Rsa { .. } if self.hash.is_none() && !is_raw => Err(
-                Failure::bad_request("hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15"),
-            ),
+            KeyAlgorithm::Ec(_) | KeyAlgorithm::Rsa { .. } if self.hash.is_none() && !is_raw => {
+                Err(Failure::bad_request(
+                    "hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15",
+                ))
+            }
             _ => key.is_pair().then_some(()).ok_or_else(|| cannot_sign(key)),
         }
     }

@@ -43,13 +43,13 @@ fn hmac_bytes(key: KeyAlgorithm) -> Option<u16> {
 fn read_type(fields: &mut Fields<'_>) -> Result<KeyAlgorithm> {
     let name = fields.text("type")?;
     match (name.as_deref().unwrap_or(TRANSIT_TYPES[0].0), fields.number::<u16>("key_size")?.unwrap_or(0)) {
-        ("hmac", bytes) if KEY_SIZES.contains(&bytes) => Ok(KeyAlgorithm::GenericSecret { bytes: bytes.max(rings::HMAC_KEY_BYTES) }),
-        (name, 0) if name != "hmac" => {
-            transit_type(name).ok_or_else(|| {
-                let names = TRANSIT_TYPES.map(|(name, ..)| name).join(", ");
-                Failure::unsupported("this key type", format_args!("use {names} or hmac"))
-            })
+        ("hmac", bytes) if KEY_SIZES.contains(&bytes) => {
+            Ok(KeyAlgorithm::GenericSecret { bytes: bytes.max(rings::HMAC_KEY_BYTES) })
         }
+        (name, 0) if name != "hmac" => transit_type(name).ok_or_else(|| {
+            let names = TRANSIT_TYPES.map(|(name, ..)| name).join(", ");
+            Failure::unsupported("this key type", format_args!("use {names} or hmac"))
+        }),
         _ => {
             let (min, max) = KEY_SIZES.into_inner();
             Err(Failure::bad_request(format_args!(

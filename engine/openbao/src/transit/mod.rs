@@ -9,13 +9,14 @@ mod uses; // encrypts, decrypts, signs and verifies
 use crate::connection::Request;
 use crate::failure::{Failure, Result};
 use crate::fields::Fields;
+use crate::member::Member;
 use crate::reply::Reply;
 use crate::route::Verb;
 use crate::session::{Session, Sessions};
 use algorithms::Hash;
 use data_encoding::{BASE64, Encoding, HEXLOWER};
 use futures::FutureExt;
-use keyraft_client::objects::rings::RingName;
+use keyraft_client::objects::rings::{RingError, RingName};
 use keyraft_core::limits::RANDOM_MAX_BYTES;
 use std::collections::BTreeMap;
 use uses::Route;
@@ -27,6 +28,7 @@ const NO_EXPORT: &str =
     "keys leave their tokens only in 'keyraft backup', and a key's description has its public keys";
 
 pub(crate) async fn answer(
+    member: &dyn Member,
     sessions: &Sessions,
     session: &Session,
     request: &mut Request<'_>,
@@ -49,7 +51,16 @@ pub(crate) async fn answer(
     if verb != Verb::Write {
         return Err(Failure::wrong_method());
     }
-    uses::answer(sessions, session, route, ring_name(name)?, fields).await
+    // The ring comes first, so that a caller without a grant for it learns that, whatever it has sent.
+    let name = ring_name(name)?;
+    let marker = member.ring_marker(session.objects.partition(), &name);
+    match (sessions.open_ring(session, name, marker).await, route) {
+        (Ok((ring, listing)), _) => uses::answer(&session.objects, &ring, listing, route, fields).await,
+        (Err(RingError::Absent(name)), Route::Encrypt) => Err(Failure::bad_request(format_args!(
+            "there is no key ring '{name}', and keyraft creates none by encrypting: first write to transit/keys/{name}"
+        ))),
+        (Err(error), _) => Err(error.into()),
+    }
 }
 
 async fn answer_other(

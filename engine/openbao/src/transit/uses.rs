@@ -1,20 +1,18 @@
 //! The routes that use a key. With a listing that the member keeps, an item is one call to the slot.
 
 use super::NO_DERIVATION;
-use super::algorithms::{Hash, SignatureOptions, cannot_sign, hash_name, invalid};
+use super::algorithms::{Hash, SignatureOptions, hash_name, invalid};
 use super::batch::{self, Outcome};
 use crate::failure::{Failure, Result};
 use crate::fields::Fields;
 use crate::member::Sender;
 use crate::reply::Reply;
-use crate::session::{Session, Sessions};
 use data_encoding::BASE64;
 use futures::FutureExt;
 use keyraft_client::objects::ObjectClient;
-use keyraft_client::objects::rings::{Listing, Ring, RingError, RingName, Versioned};
+use keyraft_client::objects::rings::{Listing, Ring, Versioned};
 use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, Mechanism};
 use keyraft_core::limits::OPERATION_DATA_MAX_BYTES;
-use std::sync::atomic::{AtomicBool, Ordering};
 use zeroize::Zeroizing;
 
 /// A route, with what its path has besides the key's name.
@@ -47,24 +45,15 @@ pub(super) struct Use<'a> {
     objects: &'a ObjectClient<Sender>,
     ring: &'a Ring,
     listing: Listing,
-    /// True once an item has named a version that the listing lacks.
-    has_missed: AtomicBool,
 }
 
 pub(super) async fn answer(
-    sessions: &Sessions,
-    session: &Session,
+    objects: &ObjectClient<Sender>,
+    ring: &Ring,
+    listing: Listing,
     route: Route<'_>,
-    name: RingName,
     fields: &mut Fields<'_>,
 ) -> Result<Reply> {
-    // The ring comes first, so that a caller without a grant for it learns that, whatever it has sent.
-    let (ring, listing) = sessions.open_ring(session, name).await.map_err(|error| match (&error, route) {
-        (RingError::Absent(name), Route::Encrypt) => Failure::bad_request(format_args!(
-            "{error}, and keyraft creates none by encrypting: first write to transit/keys/{name}"
-        )),
-        _ => error.into(),
-    })?;
     let batch = if let Route::DataKey(_) = route { None } else { fields.items("batch_input")? };
     let items = batch.as_deref().unwrap_or(std::slice::from_ref(&*fields));
     // OpenBao ignores it too unless a key is derived, so programs that send one keep working after a move.
@@ -72,7 +61,7 @@ pub(super) async fn answer(
     let warning = has_context.then(|| format!("'context' has no effect: {NO_DERIVATION}"));
     let has_hmacs = matches!(route, Route::Verify(_)) && verifies_hmacs(items)?;
     let operation = Operation::read(route, has_hmacs, fields)?;
-    let work = Use { operation, objects: &session.objects, ring: &ring, listing, has_missed: false.into() };
+    let work = Use { operation, objects, ring, listing };
     work.check(batch.as_deref())?;
     let reply = match batch {
         Some(items) => batch::run(&work, items, fields).boxed().await?,
@@ -154,7 +143,7 @@ impl Use<'_> {
             }
             Operation::Encrypt => each_has("plaintext"),
             Operation::Decrypt => each_has("ciphertext"),
-            Operation::Sign(..) | Operation::Verify(_) if !key.is_pair() => Err(cannot_sign(key)),
+            Operation::Sign(ref options, _) | Operation::Verify(ref options) => options.check(key),
             Operation::Hmac(_, Some(number)) if self.listing.is_confirmed => {
                 Ok(self.listing.numbered(number, A::SIGN).map(drop)?)
             }
@@ -173,12 +162,12 @@ impl Use<'_> {
             }
             Operation::Decrypt => {
                 let (ciphertext, associated) = (versioned(item, "ciphertext")?, associated_data(item)?);
-                let plaintext = self.decrypt(&ciphertext, &associated).await?;
+                let plaintext = ring.decrypt(objects, &ciphertext, &associated).await?;
                 Outcome { plaintext: Some(BASE64.encode(&plaintext).into()), ..Outcome::default() }
             }
             Operation::Rewrap => {
                 let (ciphertext, number) = (versioned(item, "ciphertext")?, key_version(item)?);
-                self.encrypt(number, &self.decrypt(&ciphertext, &[]).await?, &[]).await?
+                self.encrypt(number, &ring.decrypt(objects, &ciphertext, &[]).await?, &[]).await?
             }
             Operation::DataKey { shows_key } => {
                 let bits = item.number::<u32>("bits")?.unwrap_or(256);
@@ -191,7 +180,7 @@ impl Use<'_> {
                 Outcome { plaintext, ..self.encrypt(number, &key.0, &associated).await? }
             }
             Operation::Sign(options, number) => {
-                let key = self.check_version(*number, A::SIGN)?;
+                let key = self.key_type(*number)?;
                 let (mechanism, input) = options.prepare(key, required_bytes(item, "input")?, false)?;
                 let signature = ring.sign(objects, *number, &mechanism, &input).await?;
                 let key_version = Some(signature.number);
@@ -201,7 +190,7 @@ impl Use<'_> {
                 let input = required_bytes(item, "input")?;
                 let Versioned { number, bytes } =
                     options.parse(&item.text("signature")?.unwrap_or_default())?;
-                let key = self.check_version(Some(number), A::VERIFY)?;
+                let key = self.key_type(Some(number))?;
                 let (mechanism, input) = options.prepare(key, input, true)?;
                 self.verify(&mechanism, &input, Versioned { number, bytes: options.unmarshal(key, bytes)? })
                     .await?
@@ -212,7 +201,6 @@ impl Use<'_> {
             }
             Operation::VerifyHmac(mechanism) => {
                 let (input, hmac) = (required_bytes(item, "input")?, versioned(item, "hmac")?);
-                self.check_version(Some(hmac.number), A::VERIFY)?;
                 self.verify(mechanism, &input, hmac).await?
             }
         })
@@ -225,15 +213,9 @@ impl Use<'_> {
                 "the plaintext has more than {OPERATION_DATA_MAX_BYTES} bytes: encrypt it with a key of transit/datakey"
             )));
         }
-        self.check_version(number, A::ENCRYPT)?;
         let ciphertext = self.ring.encrypt(self.objects, number, plaintext, associated).await?;
         let key_version = Some(ciphertext.number);
         Ok(Outcome { key_version, ciphertext: Some(ciphertext.text_with(&BASE64)), ..Outcome::default() })
-    }
-
-    async fn decrypt(&self, ciphertext: &Versioned, associated: &[u8]) -> Result<Zeroizing<Vec<u8>>> {
-        self.check_version(Some(ciphertext.number.max(1)), A::DECRYPT)?;
-        Ok(self.ring.decrypt(self.objects, ciphertext, associated).await?)
     }
 
     async fn verify(&self, mechanism: &Mechanism, input: &[u8], signature: Versioned) -> Result<Outcome> {
@@ -244,18 +226,10 @@ impl Use<'_> {
         Ok(Outcome { valid: Some(signer.is_some()), ..Outcome::default() })
     }
 
-    /// The type of a version, or of the newest one. A ring searches again before it refuses a version, because its member
-    /// may be cut off. That is left to the first such item, or a batch would cost a search for each.
-    fn check_version(&self, number: Option<u32>, usage: A) -> Result<KeyAlgorithm> {
-        let newest = self.listing.newest()?;
-        match number.map(|number| self.listing.numbered(number, usage)) {
-            Some(Ok([.., version])) => Ok(version.algorithm),
-            Some(Err(RingError::NoVersion(_))) if !self.has_missed.swap(true, Ordering::Relaxed) => {
-                Ok(newest.algorithm)
-            }
-            Some(Err(error)) => Err(error.into()),
-            _ => Ok(newest.algorithm),
-        }
+    /// The type of a version, or else of the newest one. The ring refuses a version that it lacks.
+    fn key_type(&self, number: Option<u32>) -> Result<KeyAlgorithm> {
+        let named = number.and_then(|number| self.listing.numbered(number, A::VERIFY).ok()?.last());
+        Ok(named.unwrap_or(self.listing.newest()?).algorithm)
     }
 }
 

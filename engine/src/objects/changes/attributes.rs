@@ -248,7 +248,8 @@ impl Objects {
             let (origin, was) = (Origin::Changed(&before), version_of(&before));
             let is_other_version = version_of(&content.record) != was;
             if is_other_version {
-                let entered = Box::pin(self.names.enter_ring(permit.partition(), &mut content.record, origin));
+                let entered =
+                    Box::pin(self.names.enter_ring(permit.partition(), &mut content.record, origin));
                 self.cx.run_until(swap.until, entered).await?;
             }
             let claim = Claim { record: &content.record, origin };

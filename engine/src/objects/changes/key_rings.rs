@@ -68,7 +68,9 @@ impl Objects {
             return Ok(None);
         }
         let (mut call, mut batch) = (call.clone(), batch.clone());
-        batch.parts.push(NewObject::Generated(HMAC_KEY).batch_part(&hmac_key_template(&version), change.request)?);
+        batch
+            .parts
+            .push(NewObject::Generated(HMAC_KEY).batch_part(&hmac_key_template(&version), change.request)?);
         call.request = SlotRequest::Create { change, keep, by: Box::new(CreateMethod::Batch(batch)) };
         Ok(Some(call))
     }
@@ -88,21 +90,26 @@ impl Objects {
             return Err(refused("the key is no version of a key ring, so it has no such settings"));
         };
         let Ring { condition, versions } = self.names.ring_of(partition, &version).await?;
-        let (mut latest, ring) = (self.lookup.ring_record(partition, &version).unwrap_or_default(), &version.ring);
+        let (mut latest, ring) =
+            (self.lookup.ring_record(partition, &version).unwrap_or_default(), &version.ring);
         if !change.is_empty() {
             // This version may have no protection, but the settings hold for those that have.
             if !permit.is_operator() && self.names.is_in_protected_ring(partition, old) {
-                let text = format!("the key ring '{ring}' is protected, so only an operator changes its settings");
+                let text =
+                    format!("the key ring '{ring}' is protected, so only an operator changes its settings");
                 return Err(ApiError::pkcs11(CKR_ACTION_PROHIBITED, text));
             }
             if versions.last().is_some_and(|(_, newest)| *newest != object) {
-                return Err(refused(format!("the key ring '{ring}' has a later version: change its settings there")));
+                return Err(refused(format!(
+                    "the key ring '{ring}' has a later version: change its settings there"
+                )));
             }
             latest.settings = change.apply(latest.settings, algorithm, version.number).map_err(refused)?;
             latest.is_transferred = false;
         }
         let RingRecord { created, is_announced, .. } = RingRecord::of(&old.attributes).unwrap_or_default();
-        let record = RingRecord { created, is_announced, revision: latest.revision.saturating_add(1), ..latest };
+        let record =
+            RingRecord { created, is_announced, revision: latest.revision.saturating_add(1), ..latest };
         let mut new = old.clone();
         new.attributes.extend([record.attribute()]);
         Ok((new, (!change.is_empty()).then_some(condition)))

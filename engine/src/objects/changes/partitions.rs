@@ -3,7 +3,9 @@
 
 use crate::context::rejection_failure;
 use crate::objects::Objects;
-use keyraft_core::domain::{AttributeValue as V, ManagementChange, ObjectId, PartitionChange, PartitionId, RingChange, RingRecord};
+use keyraft_core::domain::{
+    AttributeValue as V, ManagementChange, ObjectId, PartitionChange, PartitionId, RingChange, RingRecord,
+};
 use keyraft_core::limits;
 use keyraft_policy::names::{Origin, usage_in_ring, version_of};
 use keyraft_protocol::{ApiError, ApiResult, FailureKind, ManagementRequest};

@@ -398,7 +398,9 @@ impl Creation {
         let (partition, was_deleted) = (permit.partition(), matches!(origin, Origin::Kept));
         for EnvelopeContent { record, .. } in &mut created {
             Box::pin(self.names.enter_ring(partition, record, origin)).await?;
-            if source.existed_before() && Box::pin(self.names.is_superseded(partition, record, was_deleted)).await? {
+            if source.existed_before()
+                && Box::pin(self.names.is_superseded(partition, record, was_deleted)).await?
+            {
                 let usage = usage_in_ring(record);
                 record.attributes.insert(usage, V::Bool(false));
             }

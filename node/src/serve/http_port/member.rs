@@ -3,7 +3,9 @@
 use super::HttpPort;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use keyraft_core::domain::{CertificateUse, Fingerprint, LoginProof, Name, ValidToken};
+use keyraft_core::domain::{
+    CertificateUse, Fingerprint, LoginProof, Name, PartitionId, RingName, ValidToken,
+};
 use keyraft_core::limits;
 use keyraft_engine::member::Service;
 use keyraft_engine::transport::{Caller, HttpConnection, client_certificate};
@@ -130,7 +132,11 @@ impl Member for ThisConnection {
     }
 
     fn change_marker(&self) -> Option<u64> {
-        self.service.key_change_marker()
+        self.service.change_marker()
+    }
+
+    fn ring_marker(&self, partition: PartitionId, ring: &RingName) -> Option<u64> {
+        self.service.ring_marker(partition, ring)
     }
 
     fn health(&self) -> Health {

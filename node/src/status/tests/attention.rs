@@ -201,7 +201,12 @@ const CASES: &[(Change, [&str; 4])] = &[
             details.open_items.overdue_rings.push((name("ca"), "tokens".parse().expect("is a name")));
             details.open_items.overdue_ring_count = 1;
         },
-        ["key_ring", "'tokens' in the partition 'ca' is overdue", "key-ring rotate tokens --partition ca", "key_rings_overdue"],
+        [
+            "key_ring",
+            "'tokens' in the partition 'ca' is overdue",
+            "key-ring rotate tokens --partition ca",
+            "key_rings_overdue",
+        ],
     ),
     (
         |group, _, _| group.leader_changes = 6,

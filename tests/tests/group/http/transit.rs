@@ -50,7 +50,11 @@ async fn each_kind_of_ring_works_on_softhsm() {
     run_lines(&http, "option set allow_inmemory_import true").await;
     let client = &mut http.client(0, &http.add_client("shop").await);
     for key in ["aes256-gcm96", "ecdsa-p384", "ed25519", "rsa-2048", "hmac"] {
-        write(client, &format!("keys/{key}"), json!({ "type": key, "key_size": if key == "hmac" { 32 } else { 0 } }));
+        write(
+            client,
+            &format!("keys/{key}"),
+            json!({ "type": key, "key_size": if key == "hmac" { 32 } else { 0 } }),
+        );
         write(client, &format!("keys/{key}/rotate"), Value::Null);
         let signs = !["aes256-gcm96", "hmac"].contains(&key);
         for (route, field) in [("hmac", "hmac")].into_iter().chain(signs.then_some(("sign", "signature"))) {
@@ -182,7 +186,9 @@ fn check_signatures(http: &HttpGroup, client: &mut HttpClient) {
         aws_lc_rs::signature::UnparsedPublicKey::new(&aws_lc_rs::signature::ED25519, decoded(&public_key));
     for (input, message) in [(MESSAGE, "a message"), ("", "")] {
         let signature =
-            write(client, "sign/ed", json!({ "input": input, "prehashed": true, "hash_algorithm": "none" }))["signature"].take();
+            write(client, "sign/ed", json!({ "input": input, "prehashed": true, "hash_algorithm": "none" }))
+                ["signature"]
+                .take();
         public_key.verify(message.as_bytes(), &decoded(&signature)).expect("is pure Ed25519");
         assert_eq!(
             write(client, "verify/ed", json!({ "input": input, "signature": signature }))["valid"],

@@ -145,7 +145,10 @@ async fn check_grants(http: &HttpGroup, owner: &mut HttpClient) {
     let lowered = json!({ "min_decryption_version": 1 });
     owner.post("transit/keys/old/config", lowered).assert_error(403, "only an operator changes its settings");
     run_lines(http, &format!("key unprotect {first}")).await;
-    let hmac_key = format!("key-ring/old/{}/hmac --partition shop", shown["versions"][1].as_str().expect("is a version"));
+    let hmac_key = format!(
+        "key-ring/old/{}/hmac --partition shop",
+        shown["versions"][1].as_str().expect("is a version")
+    );
     run_lines(http, &format!("key protect {hmac_key}")).await;
     owner.delete("transit/keys/old").assert_error(403, "only an operator rotates or deletes");
     assert_eq!(run_json(http, "key-ring show old --partition shop").await["versions"], shown["versions"]);

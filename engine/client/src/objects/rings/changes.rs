@@ -251,7 +251,11 @@ impl Ring {
     }
 
     /// True if one of these objects is protected. A caller that is no operator is refused instead.
-    async fn is_protected<R: SendRequest>(&self, client: &ObjectClient<R>, objects: &[ObjectId]) -> RingResult<bool> {
+    async fn is_protected<R: SendRequest>(
+        &self,
+        client: &ObjectClient<R>,
+        objects: &[ObjectId],
+    ) -> RingResult<bool> {
         if client.is_operator {
             let protected = BTreeSet::from_iter(client.protected().await?);
             return Ok(objects.iter().any(|object| protected.contains(object)));

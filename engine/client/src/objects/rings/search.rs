@@ -11,6 +11,8 @@ use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, RetryAdvice};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// For how long uses rely on one search.
@@ -20,7 +22,9 @@ pub const REFRESH: Duration = Duration::from_secs(5);
 /// caller. No lock is held while the group is asked, so each task has its own timeout.
 pub struct Ring {
     pub(super) name: RingName,
-    known: Mutex<Known>,
+    known: Arc<Mutex<Known>>,
+    /// Only a result of [`Ring::follow`] has it. True once a search has shown that a refusal stands.
+    is_rechecked: Option<AtomicBool>,
 }
 
 struct Known {
@@ -70,24 +74,25 @@ impl Ring {
     /// Asks nobody yet.
     pub fn new(name: RingName) -> Self {
         let listing = Listing::of(name.clone(), Vec::new());
-        Self {
-            name,
-            known: Mutex::new(Known { listing, until: None, stamp: None, searches: 0, outdated: 0 }),
-        }
+        let known = Known { listing, until: None, stamp: None, searches: 0, outdated: 0 };
+        Self { name, known: Arc::new(known.into()), is_rechecked: None }
     }
 
     pub fn name(&self) -> &RingName {
         &self.name
     }
 
-    /// For a caller that learns of changes itself, and calls this before each use. `stamp` is a number that changes with
-    /// the ring's keys, or None while they are changing. Uses then search exactly if it differs from the last one, or is None.
-    pub fn follow(&self, stamp: Option<u64>) {
+    /// The ring for one request of a caller that learns of changes itself. `stamp` changes with the ring's keys, and is None
+    /// while they are changing. Uses search if it differs from the last one, or is None. After a refusal they search only
+    /// until that has found nothing new, so a batch does not cost a search for each item.
+    #[must_use]
+    pub fn follow(&self, stamp: Option<u64>) -> Self {
         let mut known = self.known.lock();
         if stamp.is_none() || known.stamp != stamp {
             known.stamp = stamp;
             known.invalidate();
         }
+        Self { name: self.name.clone(), known: self.known.clone(), is_rechecked: Some(false.into()) }
     }
 
     /// Follows a change by this caller, also one that has failed. `added` is the number of a version that it has added.
@@ -208,14 +213,16 @@ impl Ring {
             };
             let is_missing = match &error {
                 RingError::Absent(_) | RingError::NoVersion(_) => true,
-                RingError::BelowMinimum(_) => false,
+                RingError::BelowMinimum(_) if self.is_rechecked.is_none() => false,
                 RingError::Group(failure) if failure.retry_advice() == RetryAdvice::Fail => {
                     failure.is_not_found()
                 }
-                RingError::Group(_) | RingError::InvalidCiphertext(_) => return Err(error),
+                _ => return Err(error),
             };
-            let next = self.search(client).await?;
+            let is_rechecked = self.is_rechecked.as_ref().is_some_and(|it| it.load(Ordering::Relaxed));
+            let next = if is_rechecked { self.last() } else { self.search(client).await? };
             if next.is_same_as(&listing) {
+                self.is_rechecked.iter().for_each(|it| it.store(true, Ordering::Relaxed));
                 return Err(if is_missing && !next.is_confirmed { self.unconfirmed() } else { error });
             }
             listing = next;

@@ -1,4 +1,3 @@
-use crate::raft::applied_state::BatchKind;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -253,7 +252,7 @@ impl Fixture {
         let effects = live.state.apply(LogIndex(index), command);
         live.last = Some(samples::log_id(1, index));
         self.snapshot_store
-            .publish(live, effects.contents, ChangeSet::default(), Vec::new(), BatchKind::default())
+            .publish(live, effects.contents, ChangeSet::default(), Vec::new(), false)
             .await
             .expect("publishes");
     }
@@ -369,13 +368,7 @@ async fn replaced_content_stays_until_the_index_of_values_has_read_it() {
         };
         let data = vec![DataEntry { index, changes: vec![DataChange::Set(object)] }];
         let contents = vec![(content, envelope.clone())];
-        snapshot_store.publish(
-            live.clone(),
-            contents,
-            ChangeSet::default(),
-            data,
-            BatchKind { is_routine: true, keeps_keys: true },
-        )
+        snapshot_store.publish(live.clone(), contents, ChangeSet::default(), data, true)
     };
 
     publish().await.expect("publishes");

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::UnixMillis;
 use crate::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, Curve, KeyAlgorithm, KeyState, ObjectClass, can_have_usage,
-    listed,
+    AttributeType as A, AttributeValue as V, Attributes, Curve, KeyAlgorithm, KeyState, ObjectClass,
+    can_have_usage, listed,
 };
 use crate::limits::{RING_NAME_MAX_BYTES, RING_ROTATION_SECONDS, TEXT_MAX_BYTES};
 use crate::{codec, duration};

@@ -265,10 +265,12 @@ impl Items<'_> {
     fn key_rings(&mut self, details: &Details) {
         let open = &details.open_items;
         for (partition, ring) in &open.overdue_rings {
-            let text = format!("the rotation of the key ring '{ring}' in the partition '{partition}' is overdue");
+            let text =
+                format!("the rotation of the key ring '{ring}' in the partition '{partition}' is overdue");
             let rotate = format!("key-ring rotate {ring} --partition {}", word(partition));
             let advice = "Rotate it. If that fails, the error says why.";
-            let step = step(advice, self.installation.keyraft_changing(&rotate), Some(Event::RotationDelayed));
+            let step =
+                step(advice, self.installation.keyraft_changing(&rotate), Some(Event::RotationDelayed));
             self.add_step(Kind::KeyRing, &text, step);
         }
         if let more @ 1.. = open.overdue_ring_count.saturating_sub(open.overdue_rings.len() as u64) {
