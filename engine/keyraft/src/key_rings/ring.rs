@@ -122,13 +122,7 @@ impl Group {
     /// [`Error::NotFound`] if there is none.
     pub async fn find_key_ring(&self, call: &Call, name: &str) -> Result<KeyRing, Error> {
         let ring = new_ring(name)?;
-        let key_type = ring
-            .open(&call.objects().await?)
-            .await
-            .map_err(Error::of_ring)?
-            .newest()
-            .map_err(Error::of_ring)?
-            .algorithm;
+        let key_type = ring.key_type(&call.objects().await?).await.map_err(Error::of_ring)?;
         Ok(KeyRing { group: self.clone(), ring, spec: KeySpec { key_type, ..KeySpec::aes(256) } })
     }
 
@@ -208,12 +202,8 @@ impl KeyRing {
         #[copied] data: &[u8],
         #[copied] associated_data: &[u8],
     ) -> Result<String, Error> {
-        Ok(self
-            .ring
-            .encrypt(&call.objects().await?, None, data, associated_data)
-            .await
-            .map_err(Error::of_ring)?
-            .to_string())
+        let text = self.ring.encrypt(&call.objects().await?, None, data, associated_data).await;
+        Ok(text.map_err(Error::of_ring)?.to_string())
     }
 
     /// Decrypts data or a data key with the version that encrypted it. The ciphertext may also be a

@@ -105,23 +105,12 @@ impl KeyRing {
     /// # Errors
     /// [`Error::Refused`] for a ring of secret keys, or of a type that JOSE lacks.
     pub async fn jwks(&self, call: &Call) -> Result<String, Error> {
-        self.ring
-            .describe(&call.objects().await?)
-            .await
-            .map_err(Error::of_ring)?
-            .jwks()
-            .map_err(Error::of_ring)
+        let listing = self.ring.describe(&call.objects().await?).await;
+        listing.and_then(|listing| listing.jwks()).map_err(Error::of_ring)
     }
 
     async fn key_type(&self, call: &Call) -> Result<KeyAlgorithm, Error> {
-        Ok(self
-            .ring
-            .open(&call.objects().await?)
-            .await
-            .map_err(Error::of_ring)?
-            .newest()
-            .map_err(Error::of_ring)?
-            .algorithm)
+        self.ring.key_type(&call.objects().await?).await.map_err(Error::of_ring)
     }
 
     async fn sign_by(&self, call: &Call, named: NamedMechanism, message: &[u8]) -> Result<String, Error> {

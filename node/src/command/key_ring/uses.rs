@@ -141,7 +141,7 @@ impl RingSign {
         let (ring, objects) = self.with.ring.open(client).await?;
         let out = self.streams.out.as_deref();
         streams::check_writable(out, Secrecy::Public)?;
-        let algorithm = ring.open(&objects).await?.newest()?.algorithm;
+        let algorithm = ring.key_type(&objects).await?;
         let (named, mechanism, data) = self.with.read(algorithm, self.streams.input.as_deref())?;
         let Versioned { number, bytes } = ring.sign(&objects, self.key_version, &mechanism, &data).await?;
         let bytes = self.with.format.encode(named, &bytes);
@@ -168,7 +168,7 @@ impl RingVerify {
     pub(super) async fn run(&self, client: Requests<'_>) -> Result<CommandOutput> {
         check_verified_inputs(self.input.as_deref(), &self.signature)?;
         let (ring, objects) = self.with.ring.open(client).await?;
-        let algorithm = ring.open(&objects).await?.newest()?.algorithm;
+        let algorithm = ring.key_type(&objects).await?;
         let file = streams::read(Some(&self.signature))?;
         let (number, mut signature) = if Versioned::is_text(&file) {
             let parsed = Versioned::parse(&file);

@@ -6,7 +6,7 @@
 use super::{Listing, RingError, RingResult, Version};
 use crate::objects::{Found, ObjectClient, SendRequest};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, RingName};
+use keyraft_core::domain::{AttributeType as A, AttributeValue as V, Attributes, KeyAlgorithm, RingName};
 use keyraft_core::limits;
 use keyraft_protocol::{ApiError, FailureKind, RetryAdvice};
 use parking_lot::Mutex;
@@ -109,6 +109,11 @@ impl Ring {
             Ok(listing)
         })
         .await
+    }
+
+    /// The type of the newest version of that listing.
+    pub async fn key_type<R: SendRequest>(&self, client: &ObjectClient<R>) -> RingResult<KeyAlgorithm> {
+        Ok(self.open(client).await?.newest()?.algorithm)
     }
 
     /// Asks the group, and reads all keys again. The listing has a version. A member without a quorum names those that it
