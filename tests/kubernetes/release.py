@@ -111,9 +111,8 @@ class Release:
         uid = self.api.request("POST", f"{CORE}/pods", manifest)["metadata"]["uid"]
         return eventually("the application is scheduled", lambda: self.nodes.pods.get(uid))
 
-    def post(self, token, path, **body):
+    def post(self, authority, token, path, **body):
         """Sends a request from a pod to the Service of the HTTP port, and returns the data of the answer."""
-        authority = self.keyraft("client", "authority", "--http")
         pod = self.start_application("http_client.py", authority, token, path, json.dumps(body))
         eventually("the request has ended", lambda: not pod.is_alive())
         run("kubectl", "delete", "pod", "web")

@@ -7,6 +7,7 @@ import shutil
 import signal
 import socket
 from base64 import b64decode
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -193,9 +194,10 @@ def test_upgrade_that_stalls_at_its_first_pod_is_rolled_back(release):
 
 def test_member_without_a_quorum_serves_but_is_not_ready_and_not_restarted(release):
     release.keyraft("client", "add", "shop", "--http", "--partition=default", "--role=officer")
-    token = release.keyraft("client", "token", "shop").strip()
-    release.post(token, "transit/keys/orders")
-    encrypted = release.post(token, "transit/encrypt/orders", plaintext="aGk=")
+    authority, token = release.keyraft("client", "authority", "--http"), release.keyraft("client", "token", "shop").strip()
+    post = partial(release.post, authority, token)
+    post("transit/keys/orders")
+    encrypted = post("transit/encrypt/orders", plaintext="aGk=")
     with release.holding("keyraft-1", "keyraft-2"):
         release.delete_pods("keyraft-1", "keyraft-2")
         eventually("no pod is ready", lambda: not release.ready())
@@ -204,7 +206,7 @@ def test_member_without_a_quorum_serves_but_is_not_ready_and_not_restarted(relea
         eventually("the liveness probe has run twice", lambda: len(results) >= before + 2)
         assert all(results[before:])
         assert not release.evict("keyraft-0")
-        assert release.post(token, "transit/decrypt/orders", ciphertext=encrypted["ciphertext"]) == {"plaintext": "aGk="}
+        assert post("transit/decrypt/orders", ciphertext=encrypted["ciphertext"]) == {"plaintext": "aGk="}
     release.expect_group(3)
 
 
