@@ -317,12 +317,13 @@ impl Consensus {
     pub async fn read_index(&self) -> Result<LogIndex, ConsensusError> {
         let shortest = || self.inner.history.voter_leases.shortest().unwrap_or_default();
         let lease = shortest();
-        let mut read = self.inner.raft.get_read_log_id(LinearizerOption::new(Some(lease), true)).await;
+        let raft = &self.inner.raft;
+        let mut read = raft.get_local_read_linearizer(LinearizerOption::new(Some(lease), true)).await;
         // Raft may have counted an answer that has arrived meanwhile.
         if read.is_ok() && shortest() < lease {
-            read = self.inner.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
+            read = raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
         }
-        read.map(|(read, _)| LogIndex(read.index())).map_err(read_error)
+        read.map(|read| LogIndex(read.read_log_id().index())).map_err(read_error)
     }
 
     /// Waits until this member has applied an index.

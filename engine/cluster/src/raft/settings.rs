@@ -78,6 +78,8 @@ pub(super) fn config(timings: Timings) -> Result<Config, ConsensusError> {
         quorum_loss_probe_interval: Some(election_max.saturating_mul(2)),
         // A restarted leader would begin a new term without a pre-vote, and depose its successor.
         enable_leader_restore: Some(false),
+        // A read within the lease wakes no other thread.
+        enable_local_lease_read: Some(true),
         // The network code limits the bytes as well.
         max_payload_entries: limits::APPEND_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(limits::SNAPSHOT_EVERY_ENTRIES),
