@@ -2,6 +2,7 @@
 
 use super::*;
 use data_encoding::BASE64;
+use keyraft_core::domain::Curve;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

@@ -274,5 +274,5 @@ async fn warm_use_is_one_request_until_the_keys_change() {
         run_blocking(batch.sign(&counted, number, &ecdsa, b"")).expect_err("it has no such key");
         counted.requests().1.load(Ordering::Relaxed)
     });
-    assert!(matches!(requests, [1.., 0, 0]), "{requests:?}");
+    assert!(matches!(requests, [(1..), 0, 0]), "{requests:?}");
 }
