@@ -33,7 +33,7 @@ pub(super) struct PortSockets {
     others: watch::Sender<ByAddress>,
 }
 
-/// Opens and closes the listeners at virtual addresses.
+/// Opens and closes the listeners at virtual addresses. The first port is that of the members.
 pub struct VirtualListeners(Vec<VirtualPort>);
 
 struct VirtualPort {
@@ -60,7 +60,7 @@ impl TcpListeners {
     /// another address than the member's, such as that of the loopback interface.
     pub fn virtual_listeners(&self) -> io::Result<VirtualListeners> {
         let (member, mut ports) = (self.own.own.local_addr()?.ip(), Vec::new());
-        for sockets in self.ports.iter().map(|port| &port.sockets).chain([&self.own]) {
+        for sockets in [&self.own].into_iter().chain(self.ports.iter().map(|port| &port.sockets)) {
             let own = sockets.own.local_addr()?;
             if own.ip() == member || own.ip().is_unspecified() {
                 let is_dual_stack = own.is_ipv6() && !sockopt::ipv6_v6only(&sockets.own)?;
@@ -91,9 +91,13 @@ impl Listener for PortSockets {
 }
 
 impl VirtualListeners {
-    /// Listens at an address, also before the machine has it.
+    /// Listens at an address, also before the machine has it. A proxy may have the KMIP or the HTTP port there, which must not
+    /// cost the applications of the module their address.
     pub fn listen(&self, ip: IpAddr) -> io::Result<()> {
-        self.0.iter().try_for_each(|port| port.listen(ip))
+        self.0.iter().enumerate().try_for_each(|(at, port)| match port.listen(ip) {
+            Err(error) if at > 0 && error.kind() == io::ErrorKind::AddrInUse => Ok(()),
+            result => result,
+        })
     }
 
     /// Closes the listeners at all other addresses.
@@ -166,5 +170,18 @@ mod tests {
         let listener = bind_tcp((Ipv6Addr::UNSPECIFIED, 0).into()).await.expect("listens");
         let port = listener.local_addr().expect("has an address").port();
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.expect("connects");
+    }
+
+    #[tokio::test]
+    async fn only_the_port_of_the_members_has_to_be_free_at_a_virtual_address() {
+        let taken = bind_tcp((Ipv4Addr::LOCALHOST, 0).into()).await.expect("listens");
+        let (taken, own) = (taken.local_addr().expect("has an address"), Ipv4Addr::new(127, 0, 0, 2));
+        let port = |number: u16| VirtualPort {
+            own: (own, number).into(),
+            is_dual_stack: false,
+            listeners: Default::default(),
+        };
+        let listens = |ports: [u16; 2]| VirtualListeners(ports.map(port).into()).listen(taken.ip()).is_ok();
+        assert_eq!([[0, taken.port()], [taken.port(), 0]].map(listens), [true, false]);
     }
 }
