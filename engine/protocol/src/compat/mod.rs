@@ -104,6 +104,16 @@ impl Codec {
             Response::Member(MemberAnswer::Forwarded(answer)) => &mut **answer,
             _ => return response,
         };
+        let needed = match &*answer {
+            Answer::Approval(ApprovalAnswer::Request(Some(row))) => row.status.request.feature(),
+            // Without its scope, a grant would be shown and exported as one of the whole partition.
+            Answer::Partitions(rows) if rows.iter().any(|row| !row.scopes.is_empty()) => Feature::Scopes,
+            _ => Feature::Base,
+        };
+        if needed != Feature::Base && !self.level.supports(needed) {
+            let text = format!("the answer needs feature level {}: upgrade the caller", needed.level());
+            return Response::Failed(ApiError::new(FailureKind::Unsupported, text));
+        }
         match answer {
             Answer::Settings(settings) => settings.options = settings.options.at_level(self.level),
             Answer::Status(status) => status.options = status.options.at_level(self.level),
@@ -112,18 +122,6 @@ impl Codec {
             {
                 if let SlotAnswer::Values(values) = &mut reply.answer {
                     values.set_details(Vec::new());
-                }
-            }
-            // The roles are true, and no change that such a caller can make widens a scope.
-            Answer::Partitions(rows) if !self.level.supports(Feature::Scopes) => {
-                rows.iter_mut().for_each(|row| row.scopes.clear());
-            }
-            Answer::Approval(ApprovalAnswer::Request(Some(row))) => {
-                let needed = row.status.request.feature();
-                if !self.level.supports(needed) {
-                    let text =
-                        format!("the answer needs feature level {}: upgrade the caller", needed.level());
-                    return Response::Failed(ApiError::new(FailureKind::Unsupported, text));
                 }
             }
             _ => {}

@@ -187,7 +187,7 @@ fn released_peer_gets_a_change_without_its_id() {
 }
 
 #[test]
-fn released_peer_gets_the_role_of_a_grant_with_a_scope() {
+fn released_peer_gets_no_grant_without_its_scope() {
     use keyraft_core::domain::{ClientRole, GrantScope};
     let (who, scope) = (Principal::of_user(5), GrantScope::parse(&["key:a=sign"]).expect("is valid"));
     for scope in [None, scope] {
@@ -207,9 +207,8 @@ fn released_peer_gets_the_role_of_a_grant_with_a_scope() {
             scopes: scope.iter().map(|scope| (who.clone(), scope.clone())).collect(),
         };
         assert_eq!(decode::<PartitionRow>(&bytes(&row)), row);
-        let [all, known] = [row.clone(), PartitionRow { scopes: [].into(), ..row }]
-            .map(|row| Response::Client(Answer::Partitions(vec![row])));
-        assert_eq!(bytes(&RELEASED.write_response(all)), bytes(&known));
+        let sent = RELEASED.write_response(Response::Client(Answer::Partitions(vec![row])));
+        assert_eq!(matches!(sent, Response::Failed(_)), scope.is_some());
     }
 }
 
