@@ -23,6 +23,11 @@ const LABEL_MAX_BYTES: usize = 40;
 /// A key of 256 bits has more characters than this in base64, and a word of a language has fewer.
 const ENCODED_WORD_MIN: usize = 40;
 
+/// JSON without the byte order mark of UTF-8, which a parser may ignore (RFC 8259, section 8.1).
+pub fn without_mark(json: &[u8]) -> &[u8] {
+    json.strip_prefix("\u{FEFF}".as_bytes()).unwrap_or(json)
+}
+
 /// The text of a file, without a byte order mark. Invalid characters are replaced.
 pub fn decode(file: &[u8]) -> Zeroizing<String> {
     without_end_mark(UTF_8.decode(file).0.into_owned().into())

@@ -54,6 +54,7 @@ impl<'a> Fields<'a> {
 
     /// A JSON object, `null` or nothing.
     pub fn of_body(body: &'a [u8]) -> Result<Self> {
+        let body = keyraft_core::text::without_mark(body);
         if matches!(body.trim_ascii(), b"" | b"null") {
             return Ok(Self::default());
         }
@@ -64,7 +65,7 @@ impl<'a> Fields<'a> {
     fn of_object(what: &str, json: &'a [u8]) -> Result<Self> {
         // The parser's message for another type would quote the value.
         if !json.trim_ascii_start().starts_with(b"{") {
-            return Err(Failure::bad_request(format_args!("{what} must be a JSON object")));
+            return Err(Failure::bad_request(format_args!("{what} must be a JSON object in UTF-8")));
         }
         serde_json::from_slice(json)
             .map_err(|error| Failure::bad_request(format_args!("failed to parse JSON input: {error}")))
@@ -356,6 +357,12 @@ mod tests {
         let count = |it: &mut Fields<'_>| Ok(it.items("x")?.unwrap().len());
         assert_eq!(read(&batch(ITEMS_MAX), count), Some(ITEMS_MAX));
         assert_eq!(read(&batch(ITEMS_MAX + 1), count), None);
+    }
+
+    #[test]
+    fn body_may_be_a_file_from_windows() {
+        let mut fields = Fields::of_body("\u{FEFF}{\r\n\"a\": 1}\r\n".as_bytes()).unwrap();
+        assert_eq!(fields.number::<u8>("a").unwrap(), Some(1));
     }
 
     #[test]

@@ -36,7 +36,8 @@ pub(super) struct Subkeys(BTreeMap<String, Option<Subkeys>>);
 impl<'a> Content<'a> {
     pub fn of(bytes: &'a [u8]) -> Self {
         let Ok(text) = str::from_utf8(bytes) else { return Self::Bytes { value_base64: bytes } };
-        let object = serde_json::from_str::<&RawValue>(text).ok().filter(|json| json.get().starts_with('{'));
+        let json = serde_json::from_slice::<&RawValue>(keyraft_core::text::without_mark(bytes));
+        let object = json.ok().filter(|json| json.get().starts_with('{'));
         object.map_or(Self::Text { value: text }, Self::Object)
     }
 
@@ -151,6 +152,7 @@ mod tests {
     fn any_content_is_an_object_that_has_all_its_bytes() {
         for (bytes, json) in [
             (&b"{\"n\": 1.50e400}\n"[..], r#"{"n": 1.50e400}"#),
+            (b"\xEF\xBB\xBF{\"a\": 1}\r\n", r#"{"a": 1}"#),
             (b"[1]\n", r#"{"value":"[1]\n"}"#),
             (b"{} {}", r#"{"value":"{} {}"}"#),
             (b"", r#"{"value":""}"#),

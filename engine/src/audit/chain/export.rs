@@ -144,7 +144,7 @@ impl<R: Read> Lines<R> {
                 return Ok(None);
             }
             self.number += 1;
-            let content = line.strip_prefix("\u{FEFF}".as_bytes()).unwrap_or(&line).trim_ascii();
+            let content = keyraft_core::text::without_mark(&line).trim_ascii();
             self.is_converted |= line.len() > content.len() + 1;
             if !content.is_empty() {
                 return Ok(Some([content, b"\n"].concat()));

@@ -15,7 +15,7 @@ fn object_of(json: &[u8]) -> Option<Object<'_>> {
 
 /// The content of a value after a patch.
 pub(super) fn patched(name: &str, content: &[u8], patch: &[u8]) -> ApiResult<SecretBytes> {
-    let old = object_of(content).ok_or_else(|| {
+    let old = object_of(keyraft_core::text::without_mark(content)).ok_or_else(|| {
         ApiError::new(
             FailureKind::Refused,
             "the value is no JSON object, so it cannot be patched: replace it",
@@ -72,6 +72,7 @@ mod tests {
                 r#"{"a": {"b": [null], "c": null}}"#,
                 r#"{"a":{"b":[null],"d":1}}"#,
             ),
+            ("\u{FEFF}{\"a\": 1}\r\n", r#"{"b": 2}"#, r#"{"a":1,"b":2}"#),
             (r#"{"e": null, "a": [1]}"#, r#"{"\u0061": {"b": {"c": null}}}"#, r#"{"a":{"b":{}},"e":null}"#),
         ] {
             assert_eq!(text(content, patch).as_deref(), Some(merged));
