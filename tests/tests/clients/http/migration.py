@@ -23,6 +23,7 @@ REFUSED = {
     "lattice": ({"type": "mldsa-44"}, "ML-DSA"),
 }
 SECRETS = {"top": {"data": "a field with this name", "n": 7}, "app": {"x": "1"}, "app/eu west/db": {"password": "ä\n\"$x"}}
+SECRETS["-dash"] = {"y": "2"}
 SETTINGS = ["type", "latest_version", "min_decryption_version", "min_encryption_version", "deletion_allowed", "auto_rotate_period"]
 
 
