@@ -110,6 +110,19 @@ struct NewToken {
     has_quorum: bool,
 }
 
+/// Records a login with a valid proof if the port drops it between its two steps.
+struct Unfinished<'a>(&'a AccessTokens, Option<Attempt>);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        if let Some(attempt) = self.1.take() {
+            let why = "the proof is valid, but the name or the namespace is not its client's, or the member takes no \
+                       further connection of that client";
+            self.0.refuse_login(attempt, ApiError::new(FailureKind::Refused, why));
+        }
+    }
+}
+
 fn forbidden(why: impl Display) -> ApiError {
     ApiError::new(FailureKind::Forbidden, why)
 }
@@ -171,7 +184,10 @@ impl AccessTokens {
                 }
             };
             match proved {
-                Ok(new) => Ok((new.row.token.client.clone(), self.issue(new, attempt).boxed())),
+                Ok(new) => Ok((
+                    new.row.token.client.clone(),
+                    self.issue(new, Unfinished(self, Some(attempt))).boxed(),
+                )),
                 Err(failure) => Err(self.refuse_login(attempt, failure)),
             }
         })
@@ -314,7 +330,8 @@ impl AccessTokens {
         Ok(NewToken { text, row, has_quorum })
     }
 
-    async fn issue(&self, new: NewToken, mut attempt: Attempt) -> ApiResult<(TokenText, ValidToken)> {
+    async fn issue(&self, new: NewToken, mut login: Unfinished<'_>) -> ApiResult<(TokenText, ValidToken)> {
+        let mut attempt = login.1.take().unwrap_or_default();
         let NewToken { text, row, has_quorum } = new;
         let store = async {
             self.limit_rate(&row.token.client).await?;

@@ -1,7 +1,8 @@
 //! The routes under `auth/`.
 
+use keyraft_node::exit::Exit;
 use keyraft_tests::TokenKind::Embedded;
-use keyraft_tests::commands::{run_json, run_lines};
+use keyraft_tests::commands::{run, run_json, run_lines};
 use keyraft_tests::eventually;
 use keyraft_tests::http::{HttpClient, HttpGroup};
 use serde_json::json;
@@ -17,6 +18,11 @@ async fn tokens_are_issued_renewed_and_ended() {
     http.add_client("bank").await;
     check_routes(&mut http.client(1, &shop));
     check_certificate_login(&http);
+    let audit = run(&http, 1, "audit export", Exit::Done).await;
+    let is_refused = |line: &str| {
+        [r#""action":"login""#, r#""outcome":"refused""#, "shop"].iter().all(|it| line.contains(it))
+    };
+    assert!(audit.lines().any(is_refused) && http.members[1].log().contains("the proof is valid"), "{audit}");
     let tokens = run_json(&http, "client list-tokens shop").await;
     assert_eq!(
         tokens["tokens"].as_array().map(Vec::len),
