@@ -148,7 +148,7 @@ impl Generator {
     }
 
     /// Lets every watch catch up with a last put, because a change between two steps about one watch is rarely drawn.
-    /// Then reads the earlier contents, which no check shows, and lets the service in again if a restore has suspended it.
+    /// Then reads the earlier contents, which no check shows, and lets the service in again if it was pruned.
     pub fn last_reads(&self, life: &Life<'_>) -> Vec<Step> {
         let Some(at) = life.confirmed.keys().next() else { return Vec::new() };
         let lines = life.watches.keys().zip(self.serial + 1..).flat_map(|(partition, serial)| {

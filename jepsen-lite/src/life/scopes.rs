@@ -22,7 +22,7 @@ enum Reach {
 fn permitted(state: &State, name: &str, value: u32) -> Reach {
     let partition = state.partitions.get(name).filter(|it| it.roles.contains_key(&Client::Application));
     let key = state.keys.iter().find(|key| key.value == value && key.place.partition == name);
-    let Some((partition, key)) = partition.zip(key).filter(|_| !state.is_application_suspended) else {
+    let Some((partition, key)) = partition.zip(key) else {
         return Reach::Nothing;
     };
     match (partition.scope, version_in(&key.place.label)) {
@@ -102,7 +102,9 @@ impl Life<'_> {
         let Some(Some(number)) = pins.first().filter(|first| pins.iter().all(|other| other == *first)) else {
             return Ok(());
         };
-        let is_due = self.is_ok && self.confirmed.contains_key(&at);
+        // A suspended application could not connect, but the simulation has no handshake.
+        let is_due =
+            self.is_ok && self.confirmed.get(&at).is_some_and(|view| !view.state.is_application_suspended);
         let (member, mut reach) =
             (Requests::new(connection, self.patience(if is_due { 3 } else { 1 })), Reach::Nothing);
         let result = block_on(self.site, async {
@@ -117,7 +119,7 @@ impl Life<'_> {
         {
             return Check::Effects.fails(format!("at m{at}, where its grant permits {expected:?}, {what}"));
         }
-        if states.iter().all(|state| state.partitions[name].scope > 0 && !state.is_application_suspended) {
+        if states.iter().all(|state| state.partitions[name].scope > 0) {
             match reach {
                 Reach::Nothing if is_due => self.count("keys outside of a scope refused"),
                 Reach::Encrypts if is_due => self.count("operations outside of a scope refused"),

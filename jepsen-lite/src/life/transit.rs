@@ -139,11 +139,11 @@ impl Life<'_> {
         let has_features = [Feature::AccessTokens, Feature::RingSettings].map(|it| view.status.supports(it));
         let is_calm = has_features == [true; 2] && self.is_ok && !self.is_interrupted;
         let Some(state) = self.certain_state().filter(|_| is_calm) else { return Ok(()) };
-        // `apply --prune` removes the client, and a restore suspends it.
+        // `apply --prune` removes the client, or only its grant if it owns a version.
         if !view.has_service {
             self.attempt(at, &format!("partition create {SERVICE}"))?;
             self.attempt(at, &format!("client add {SERVICE} --http --partition {SERVICE} --role officer"))?;
-            self.attempt(at, &format!("client resume {SERVICE}"))?;
+            self.attempt(at, &format!("client grant {SERVICE} --partition {SERVICE} --role officer"))?;
         }
         let (name, ring) = match state.rings.into_iter().find(|(name, _)| name.starts_with(kind)) {
             Some(existing) => existing,

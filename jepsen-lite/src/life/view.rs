@@ -84,7 +84,7 @@ pub struct View {
     pub handles: BTreeMap<ObjectId, u32>,
     pub revisions: BTreeMap<Place, Revision>,
     pub machine_clients: MachineClients,
-    /// True if the client [`SERVICE`] has its partition, and is not suspended.
+    /// True if the client [`SERVICE`] has its partition.
     pub has_service: bool,
 }
 
@@ -134,11 +134,10 @@ pub async fn read(member: Requests<'_>, values: &Values) -> Result<View, ApiErro
             .map(|scope| if let RuleScope::Partition(name) = scope { Some(name.to_string()) } else { None })
             .collect();
     }
-    let (is_service, mut has_service) = (|who: &Principal| who.application_name() == Some(SERVICE), false);
+    let mut has_service = false;
     if let Some(at) = rows.iter().position(|row| row.name.to_string() == SERVICE) {
         let row = rows.remove(at);
-        has_service = row.grants.iter().any(|(who, _)| is_service(who))
-            && !status.suspended_clients.iter().any(is_service);
+        has_service = row.grants.iter().any(|(who, _)| who.application_name() == Some(SERVICE));
         state.rings =
             read_rings(ObjectClient::new(member, 0).in_partition(row.id).at(Some(status.answered_by)))
                 .await?;
