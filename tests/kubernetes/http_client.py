@@ -2,9 +2,13 @@
 
 import ssl
 import sys
-from urllib.request import Request, urlopen
+from http import HTTPStatus
+from http.client import HTTPSConnection
 
 authority, token, path, body = sys.argv[1:]
-request = Request(f"https://keyraft-http.keyraft.svc:8200/v1/{path}", body.encode(), {"X-Vault-Token": token})
-with urlopen(request, timeout=60, context=ssl.create_default_context(cadata=authority)) as response:
-    print(response.read().decode())
+tls = ssl.create_default_context(cadata=authority)
+connection = HTTPSConnection("keyraft-http.keyraft.svc", 8200, context=tls, timeout=60)
+connection.request("POST", f"/v1/{path}", body, {"X-Vault-Token": token})
+response = connection.getresponse()
+print(response.read().decode())
+sys.exit(response.status != HTTPStatus.OK)
