@@ -243,11 +243,30 @@ impl Names {
             _ => own.created,
         };
         let is_transferred = matches!(origin, Origin::Kept | Origin::Transferred);
-        if latest.is_none() && !is_transferred {
+        if is_transferred {
+            self.check_same_ring(partition, key)?;
+        } else if latest.is_none() {
             own.settings.check(algorithm).map_err(refused)?;
         }
         key.attributes.extend([own.entering(latest, is_transferred).attribute()]);
         Ok(())
+    }
+
+    /// Refuses a version that is older than the first version of the ring with its name, because it belongs to an earlier
+    /// ring. The date of an imported version proves nothing.
+    pub(super) fn check_same_ring(&self, partition: PartitionId, key: &AttributeRecord) -> ApiResult<()> {
+        let created = RingRecord::of(&key.attributes).and_then(|record| record.created);
+        let (Some(version), Some(created)) = (version_of(key), created) else { return Ok(()) };
+        let began = self.index.rings().get(partition, &version.ring).and_then(|ring| ring.began());
+        if began.is_none_or(|began| began <= created) {
+            return Ok(());
+        }
+        let (label, ring) = (version.label(), &version.ring);
+        let text = format!(
+            "'{label}' belongs to an earlier key ring, and the partition has a new one with the name '{ring}': use another \
+             partition, or first move the new ring's keys away with 'keyraft key move'"
+        );
+        Err(ApiError::new(FailureKind::Refused, text))
     }
 
     /// True if a version would enter a partition as the newest of its ring while a later one stays deleted. One that

@@ -51,6 +51,7 @@ impl Objects {
             let name = name.ok_or_else(|| rejection_failure(&Rejection::NoSuchObject(*object)))?;
             let content = self.keyring.content(name)?;
             self.names.check_known(&content, Origin::Elsewhere, &permit)?;
+            self.names.check_same_ring(permit.partition(), &content.record)?;
             // A move keeps the record of a version, whose settings could then replace those of the ring there.
             if let Some(version) = version_of(&content.record)
                 && let Some(there) = self.lookup.ring_record(permit.partition(), &version)

@@ -161,8 +161,8 @@ impl Ring {
         listing.newest()?;
         if !listing.settings.deletion_allowed {
             return Err(refused(format!(
-                "deletion is not allowed for the key ring '{name}': first set deletion_allowed, as 'keyraft key-ring set \
-                 {name} --deletion-allowed true' does"
+                "deletion is not allowed for the key ring '{name}': first set deletion_allowed, in its \
+                 config or with 'keyraft key-ring set'"
             )));
         }
         self.delete_below(client, &listing, u64::MAX).await

@@ -141,6 +141,10 @@ impl Listing {
         self.settings.check_use(&self.name, number, usage).map_err(RingError::BelowMinimum)?;
         let from = &self.versions[self.versions.partition_point(|version| version.name.number < number)..];
         match &from[..from.partition_point(|version| version.name.number == number)] {
+            [] if number > newest => Err(RingError::NoVersion(format!(
+                "the key ring '{}' has no version {number}, and its newest is {newest}",
+                self.name
+            ))),
             [] => Err(RingError::NoVersion(format!(
                 "the key ring '{}' has no version {number}, and its newest is {newest}: 'keyraft key restore' brings a \
                  retired version back while the partition keeps deleted keys",

@@ -192,7 +192,9 @@ impl Version {
         match (algorithm.is_pair(), ring_usage(algorithm)) {
             (false, A::SIGN) => Ok(self.key.object),
             _ if is_hmac => self.hmac.ok_or_else(|| {
-                lacks("HMAC key: later versions get one after 'keyraft key-ring set --hmac-keys true'")
+                lacks(
+                    "HMAC key: restore it if it was deleted, or rotate a ring that has the setting hmac_keys",
+                )
             }),
             (true, _) if verifies => {
                 self.public.ok_or_else(|| lacks("public key: see 'keyraft key restore'"))
