@@ -279,3 +279,29 @@ fn change_of_settings_and_rotation_at_the_same_time_both_hold() {
         assert!(late.is_err_and(|failure| failure.message.contains("has a later version")));
     });
 }
+
+#[test]
+fn change_of_settings_outlasts_the_deletion_of_the_newest_version() {
+    scenario(3, |group| {
+        let ring = || Ring::new("orders".parse().expect("is a name"));
+        let (spec, objects) = (RingSpec::new(KeyAlgorithm::Aes { bits: 256 }), group.socket(0).objects());
+        let newest = group.run(async move {
+            ring().create(&objects, &spec).await.expect("is created");
+            ring().rotate(&objects, None).await.expect("rotates");
+            ring().describe(&objects).await.expect("exists").versions[1].key.object
+        });
+        group.hold_at("delete.checked");
+        let deletion = group.spawn(group.socket(0).delete(newest));
+        group.wait_held_at("delete.checked");
+        let change = RingChange { rotation_seconds: Some(3600), ..RingChange::default() };
+        let objects = group.socket(1).objects();
+        let changed = group.spawn(async move { ring().configure(&objects, change).await });
+        group.advance(Duration::from_millis(200));
+        group.release("delete.checked");
+        group.finish(deletion).expect("is deleted");
+        group.finish(changed).expect("is changed");
+        let objects = group.socket(2).objects();
+        let listing = group.run(async move { ring().describe(&objects).await }).expect("exists");
+        assert_eq!((listing.versions.len(), listing.settings.rotation_seconds), (1, 3600));
+    });
+}

@@ -16,7 +16,7 @@ use keyraft_core::domain::{
 use keyraft_core::limits;
 use keyraft_policy::Permit;
 use keyraft_policy::key_uses::may_touch;
-use keyraft_policy::names::Origin;
+use keyraft_policy::names::{Origin, version_of};
 use keyraft_protocol::{ApiError, ApiResult, Change, CreatedObject, FailureKind, KeyRef, SlotAnswer};
 use keyraft_state::{Command, CommandResult, DeletionKind, ObjectChange, Rejection, RequestState, State};
 use std::collections::BTreeSet;
@@ -64,7 +64,16 @@ impl Objects {
         permit: &Permit<'_>,
         kind: DeletionKind,
     ) -> SlotResult {
-        self.prevent_fallback(permit, object, kind == DeletionKind::Forced).await?;
+        let is_forced = kind == DeletionKind::Forced;
+        let record = self.record_if_changeable(permit.partition(), object, is_forced);
+        // No change of a ring's settings may reach a version between their hand-over and its deletion.
+        let turn = match record.as_ref().and_then(version_of) {
+            Some(_) => Some(Box::pin(self.names.lock()).await?),
+            None => None,
+        };
+        if turn.is_some() {
+            self.prevent_fallback(permit, object, is_forced).await?;
+        }
         let objects = vec![object];
         let request = self.keyring.request_context(change.request, change.watermark, &objects)?;
         let removal = match self.reads.new_tombstone(object, permit) {
@@ -82,6 +91,7 @@ impl Objects {
                 other => return Err(unexpected(&other)),
             },
         };
+        drop(turn);
         failpoints::point("delete.removed").await;
         let state = self.primary.wait_finished(request.id, state).await?;
         failpoints::point("delete.finalized").await;
