@@ -1,12 +1,15 @@
 //! `apply`. It reports success only after it has read the group again and found no difference.
 
 use super::execute::{ClientFiles, Executor};
-use super::file::{Declared, Source};
-use super::plan::{Change, Context, Pass, Plan, Step, Turn, Verb, plan};
+use super::file::{Declared, Fault, Source};
+use super::plan::{Chain, Change, Context, Pass, Plan, Step, Turn, Verb, plan};
 use super::present::Present;
 use crate::command::prelude::*;
 use crate::command::streams;
+use crate::member_client::REQUESTS_AT_ONCE_MAX;
+use futures::StreamExt;
 use keyraft_core::domain::ApprovalId;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 
 /// Make partitions, keys, clients, grants, quotas, options and host configurations match a file. No key is ever deleted
@@ -62,8 +65,8 @@ impl Action for Apply {
             changes: run.changes,
             remaining: remainders.iter().map(Remaining::new).collect(),
             prunable: run.plan.prunable,
-            clients: run.executor.files,
-            warnings: run.warnings.into_iter().chain(run.executor.warnings).collect(),
+            clients: run.executor.files.into_inner(),
+            warnings: run.warnings.into_iter().chain(run.step_warnings).collect(),
         };
         let mut problem = summary(stop, &remainders);
         if problem.is_some() && !self.dry_run && !(report.changes.is_empty() && report.clients.is_empty()) {
@@ -193,9 +196,28 @@ pub(super) struct Run<'a> {
     pub changes: Vec<Change>,
     #[new(default)]
     pub warnings: BTreeSet<String>,
+    #[new(default)]
+    step_warnings: Vec<String>,
     /// No step is tried twice after it has failed.
     #[new(default)]
     failures: BTreeMap<Change, Remainder>,
+}
+
+/// How far a pass through the plan has come.
+struct Progress {
+    pass: Pass,
+    /// The timeouts since the last other result.
+    timeouts: usize,
+}
+
+/// What a pass has done about a step.
+enum Outcome {
+    /// With its warnings.
+    Made(Vec<String>),
+    NotTried,
+    /// This machine lacks something for it.
+    Unprepared(Fault),
+    Failed(Remainder),
 }
 
 pub(super) fn is_temporary(error: &CommandError) -> bool {
@@ -267,44 +289,81 @@ impl Run<'_> {
 
     /// Passes through the plan once. Returns the number of timeouts at its end.
     async fn execute(&mut self) -> usize {
-        let (mut pass, mut timeouts, source) = (Pass::through(&self.plan), 0, self.source);
-        let mut faults = Vec::new();
-        for step in std::mem::take(&mut self.plan.steps) {
-            let turn = pass.turn_of(&step);
-            if turn != Turn::Later && timeouts < TIMEOUTS_MAX && !self.failures.contains_key(&step.change) {
-                if let Err(fault) = self.executor.prepare(&step.request) {
-                    faults.push((step.change.clone(), fault));
-                } else if let Err(error) = self.executor.execute(&step).await {
-                    timeouts = if is_temporary(&error) { timeouts + 1 } else { 0 };
-                    self.record_failure(&step, turn, error);
-                } else {
-                    timeouts = 0;
+        let progress = Mutex::new(Progress { pass: Pass::through(&self.plan), timeouts: 0 });
+        let mut outcomes = Vec::new();
+        for stage in self.plan.stages() {
+            let chains = stage.into_iter().map(|chain| self.execute_chain(chain, &progress));
+            let chains: Vec<_> = futures::stream::iter(chains).buffered(REQUESTS_AT_ONCE_MAX).collect().await;
+            outcomes.extend(chains.into_iter().flatten());
+        }
+        let source = self.source;
+        let locate = source.locator();
+        for (step, outcome) in std::mem::take(&mut self.plan.steps).into_iter().zip(outcomes) {
+            let failure = match outcome {
+                Outcome::Made(warnings) => {
+                    self.step_warnings.extend(warnings);
                     self.changes.push(step.change);
                     continue;
                 }
-            }
-            pass.leave(&step, self.failures.get(&step.change).is_some_and(|it| it.approval.is_some()));
+                Outcome::NotTried => None,
+                Outcome::Unprepared(fault) => Some(Remainder {
+                    change: Some(step.change.clone()),
+                    error: Some(locate(fault)),
+                    approval: None,
+                }),
+                Outcome::Failed(failure) => Some(failure),
+            };
+            self.failures.extend(failure.map(|failure| (step.change.clone(), failure)));
             self.plan.steps.push(step);
         }
-        let locate = source.locator();
-        self.failures.extend(faults.into_iter().map(|(change, fault)| {
-            (change.clone(), Remainder { change: Some(change), error: Some(locate(fault)), approval: None })
-        }));
-        timeouts
+        progress.into_inner().timeouts
     }
 
-    fn record_failure(&mut self, step: &Step, turn: Turn, error: CommandError) {
+    async fn execute_chain(&self, chain: Chain<'_>, progress: &Mutex<Progress>) -> Vec<Outcome> {
+        let mut outcomes = Vec::new();
+        for step in chain {
+            let outcome = self.try_step(step, progress).await;
+            let failure = match &outcome {
+                Outcome::Failed(failure) => Some(failure),
+                _ => self.failures.get(&step.change),
+            };
+            if !matches!(outcome, Outcome::Made(_)) {
+                progress.lock().pass.leave(step, failure.is_some_and(|it| it.approval.is_some()));
+            }
+            outcomes.push(outcome);
+        }
+        outcomes
+    }
+
+    async fn try_step(&self, step: &Step, progress: &Mutex<Progress>) -> Outcome {
+        let turn = progress.lock().pass.turn_of(step);
+        if turn == Turn::Later
+            || progress.lock().timeouts >= TIMEOUTS_MAX
+            || self.failures.contains_key(&step.change)
+        {
+            return Outcome::NotTried;
+        }
+        if let Err(fault) = self.executor.prepare(&step.request) {
+            return Outcome::Unprepared(fault);
+        }
+        let result = self.executor.execute(step).await;
+        let timeouts = &mut progress.lock().timeouts;
+        *timeouts = if result.as_ref().is_err_and(is_temporary) { *timeouts + 1 } else { 0 };
+        result.map_or_else(|error| self.failure(step, turn, error), Outcome::Made)
+    }
+
+    /// No other step has run since the error, so the newest request for approval is that of this one.
+    fn failure(&self, step: &Step, turn: Turn, error: CommandError) -> Outcome {
         let approval = self.executor.client.member.take_unapproved();
         // Such a step is approved already, and its client is not.
         if turn == Turn::RequestOnly && error.exit == Exit::NotFound {
-            return;
+            return Outcome::NotTried;
         }
         let Change { action, kind, name, .. } = &step.change;
         // A member says that of its one request, but a reader would take it for the whole file.
         let why = error.message.replace(". Nothing was changed", "").replace(". Nothing was created", "");
         let error = Some(CommandError { message: format!("cannot {action} {kind} {name}: {why}"), ..error });
-        self.failures
-            .insert(step.change.clone(), Remainder { change: Some(step.change.clone()), error, approval });
+        Outcome::Failed(Remainder { change: Some(step.change.clone()), error, approval })
     }
 
     /// The faults of the file, and the steps of the plan. It leaves both empty.

@@ -14,6 +14,7 @@ use keyraft::operations::files::{NewFile, io_error, prepare_folder};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{CertificateUse, ManagementChange, PartitionChange, Principal};
 use keyraft_protocol::{Enrollment, EnrollmentPurpose, SecretBytes};
+use parking_lot::Mutex;
 
 /// The public files of the clients that have their own TLS keys, by their names.
 pub(super) type ClientFiles = BTreeMap<Name, BTreeMap<&'static str, String>>;
@@ -27,11 +28,9 @@ pub(super) struct Executor<'a> {
     out: Option<&'a Path>,
     /// Each file is read once, because it may be a pipe.
     #[new(default)]
-    pins: BTreeMap<PathBuf, SecretBytes>,
+    pins: Mutex<BTreeMap<PathBuf, SecretBytes>>,
     #[new(default)]
-    pub files: ClientFiles,
-    #[new(default)]
-    pub warnings: Vec<String>,
+    pub files: Mutex<ClientFiles>,
 }
 
 impl Executor<'_> {
@@ -41,7 +40,7 @@ impl Executor<'_> {
     }
 
     /// Checks what a step needs of this machine.
-    pub fn prepare(&mut self, request: &Request) -> Result<(), Fault> {
+    pub fn prepare(&self, request: &Request) -> Result<(), Fault> {
         let of_client = |name| KeyPath::of("clients").join(name);
         let (at, result) = match request {
             Request::SetPin { at, file, .. } => (at.clone(), self.pin(file).map(drop)),
@@ -56,10 +55,11 @@ impl Executor<'_> {
         result.map_err(|error| Fault { at, error })
     }
 
-    pub async fn execute(&mut self, step: &Step) -> Result<()> {
+    /// Returns the warnings of the step.
+    pub async fn execute(&self, step: &Step) -> Result<Vec<String>> {
         let Some(check) = &step.holders else { return self.send(&step.request).await };
         self.check_holders(check).await?;
-        self.send(&step.request).await?;
+        let warnings = self.send(&step.request).await?;
         let checked = self.check_holders(check).await;
         if checked.is_err() {
             let revoke = PartitionChange::Revoke(Principal::of_application(&check.client));
@@ -71,7 +71,7 @@ impl Executor<'_> {
                 self.client.manage(ManagementChange::Partition(check.partition.clone(), revoke)).await;
             revoked.map_err(|error| CommandError { help, ..error.into() })?;
         }
-        checked
+        checked.map(|()| warnings)
     }
 
     async fn check_holders(&self, check: &HolderCheck) -> Result<()> {
@@ -90,7 +90,7 @@ impl Executor<'_> {
         })
     }
 
-    async fn send(&mut self, request: &Request) -> Result<()> {
+    async fn send(&self, request: &Request) -> Result<Vec<String>> {
         let client = self.client;
         match request {
             Request::SetOption(option) => client.change(ClientRequest::SetOption(*option)).await?,
@@ -106,7 +106,7 @@ impl Executor<'_> {
             Request::CreateKey { partition, algorithm, traits } => {
                 let mut client = client.in_partition(partition).await?;
                 client.limit = self.global.deadline_to_generate(*algorithm);
-                self.warnings.extend(generate(client, *algorithm, traits).await?.warnings);
+                return Ok(generate(client, *algorithm, traits).await?.warnings);
             }
             Request::CreateRing { ring, spec, protect } => {
                 ring.find_or_create(client, self.global, spec, *protect).await?;
@@ -116,8 +116,7 @@ impl Executor<'_> {
             Request::AddClient { name, new, is_for_kmip } => {
                 let (out, options) = (&self.folder(name)?, &CertificateOptions::default());
                 let folder = Folder { name, out, is_for_kmip: *is_for_kmip, is_plain: false, options };
-                self.warnings
-                    .extend(folder.enroll(client, EnrollmentPurpose::Add(new.clone())).await?.warnings);
+                return Ok(folder.enroll(client, EnrollmentPurpose::Add(new.clone())).await?.warnings);
             }
             Request::RecordUses { partition, label, is_on } => {
                 set_recording(
@@ -130,11 +129,11 @@ impl Executor<'_> {
             }
             Request::RemoveClient(name) => client.remove_client(name).await?,
         }
-        Ok(())
+        Ok(Vec::new())
     }
 
     /// Needs no storage, because the files are public and a part of the result.
-    async fn enroll(&mut self, enrollment: &Enrollment) -> Result<()> {
+    async fn enroll(&self, enrollment: &Enrollment) -> Result<()> {
         let (name, group) = (&enrollment.name, self.client.objects()?);
         let contents = FolderContents::read(self.client, &[]).await?;
         let (certificate, topology) = group.enroll(enrollment).await.map_err(|failure| {
@@ -150,7 +149,7 @@ impl Executor<'_> {
             files.insert(AUTHORITY, authority_pem_with(&topology, &contents.kmip_authorities));
             files.insert(CONFIG, contents.config());
         }
-        self.files.insert(name.clone(), files.clone());
+        self.files.lock().insert(name.clone(), files.clone());
         if let Ok(folder) = self.folder(name) {
             prepare_folder(&folder, &[])?;
             files.into_iter().try_for_each(|(name, text)| NewFile::public(name, text).write(&folder))?;
@@ -158,17 +157,18 @@ impl Executor<'_> {
         Ok(())
     }
 
-    fn pin(&mut self, file: &Path) -> Result<SecretBytes> {
-        if !self.pins.contains_key(file) {
+    fn pin(&self, file: &Path) -> Result<SecretBytes> {
+        let mut pins = self.pins.lock();
+        if !pins.contains_key(file) {
             // The error gets the key of the file, in place of an option that this command lacks.
             let without_option = |error: CommandError| CommandError {
                 message: error.message.replace("--pin-file: ", ""),
                 ..error
             };
             let pin = group_pin(&SecretSource::File(self.base.join(file)), SecretPurpose::NewPin);
-            self.pins.insert(file.into(), pin.map_err(without_option)?);
+            pins.insert(file.into(), pin.map_err(without_option)?);
         }
-        Ok(self.pins[file].clone())
+        Ok(pins[file].clone())
     }
 
     fn folder(&self, name: &Name) -> Result<PathBuf> {

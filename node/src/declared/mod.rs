@@ -13,6 +13,8 @@
 //! - One team's mistake delays nobody else. Revocations come first, a part that the group is known to refuse is left out,
 //!   and a failed step holds up only those that depend on it.
 //!
+//! Neighbouring keys, and neighbouring clients, are made at the same time. The report has the order of the plan.
+//!
 //! `settings push` is an export of one group's options and host configurations, which is applied to another. The file
 //! names members by their names, so it means the right servers there.
 

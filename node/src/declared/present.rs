@@ -5,6 +5,8 @@ use crate::command::diagnose::audit::recorded_uses;
 use crate::command::key::creation::traits::parse_id;
 use crate::command::key::show::fetch_fingerprints;
 use crate::command::prelude::*;
+use crate::member_client::REQUESTS_AT_ONCE_MAX;
+use futures::{StreamExt, TryStreamExt};
 use keyraft::operations::Records;
 use keyraft_core::domain::{
     ApprovalRules, AttributeType as A, AttributeValue as V, ClientRole, Feature, GrantScope, KeyFingerprint,
@@ -206,9 +208,14 @@ impl Contents {
         let ids = table.keys.values().filter_map(|key| Some((A::ID, parse_id(key.id.as_ref()?).ok()?.0)));
         let rings = table.key_rings.keys().map(|name| (A::ID, name.id().into_bytes()));
         // Ids come first, or a key that another run creates in between would seem to have taken its own id.
-        for (attribute, value) in ids.chain(rings).chain(labels) {
-            let rows = objects.list_with(attribute, &value).await?;
-            self.named.insert((attribute, value), rows);
+        for names in [Vec::from_iter(ids.chain(rings)), Vec::from_iter(labels)] {
+            let searches = names.into_iter().map(|(attribute, value)| async move {
+                let rows = objects.list_with(attribute, &value).await?;
+                Ok::<_, ApiError>(((attribute, value), rows))
+            });
+            let found: Vec<_> =
+                futures::stream::iter(searches).buffered(REQUESTS_AT_ONCE_MAX).try_collect().await?;
+            self.named.extend(found);
         }
         if self.named.values().any(|rows| !rows.iter().any(|row| row.class.is_resident())) {
             self.deleted = objects.deleted().await?.iter().map(output::deleted_row).collect();

@@ -48,7 +48,7 @@ impl Action for SettingsCommand {
         let target = Present::new(other.status().await?, other.objects()?.settings().await?, Vec::new());
         let plan = plan_push(&source, &target, *mirror)?;
         let steps = if *dry_run { &[] } else { &plan.steps[..] };
-        let mut executor = Executor::new(other, global, Path::new(""), None);
+        let executor = Executor::new(other, global, Path::new(""), None);
         for (done, step) in steps.iter().enumerate() {
             executor.execute(step).await.map_err(|error| {
                 let what =

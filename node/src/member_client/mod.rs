@@ -21,6 +21,9 @@ use tokio::runtime::{Builder, Runtime};
 use crate::exit::{CommandError, Exit, Result};
 use crate::serve::supervisor::RestartNote;
 
+/// How many independent requests a command has in progress. Each takes a connection, and changes share the syncs of the log.
+pub(crate) const REQUESTS_AT_ONCE_MAX: usize = 8;
+
 /// Waits for a blocking connection. The threads are not those of the caller's runtime, which would wait for an
 /// abandoned call before the program ends.
 pub(crate) async fn on_thread<T: Send + 'static>(

@@ -8,6 +8,7 @@ use keyraft_core::domain::{
     Fingerprint, GrantScope, KeyAlgorithm, KeyDefaults, LoginMethod, NewClient,
 };
 use keyraft_core::key_encoding::PublicKey;
+use keyraft_engine::blocking::spawn_blocking;
 use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
 use keyraft_protocol::{CertificateSource, Enrollment, EnrollmentPurpose};
 use zeroize::Zeroizing;
@@ -88,14 +89,14 @@ impl Folder<'_> {
         // The change can revoke the client's old key, so no request may stand between it and the new folder.
         let contents = read_contents(client, name, &purpose).await?;
         let kmip_servers = client.request(typed::certificates()).await?.ports;
-        let (source, key) = self.source(previous, default_days)?;
+        let (source, key) = self.source(previous, default_days).await?;
 
         let enrollment = Enrollment { name: name.clone(), purpose, source, used_by };
         let (certificate, topology) = match (client.objects()?.enroll(&enrollment).await, &key) {
             (Err(failure), Some(key)) => return Err(key.fail(failure)),
             (answer, _) => answer?,
         };
-        let write = || {
+        let write = async {
             let authorities = &contents.kmip_authorities;
             let mut files = vec![NewFile::public(CERTIFICATE, to_pem("CERTIFICATE", &certificate))];
             if used_by == CertificateUse::Kmip && !out.join(CONFIG).exists() {
@@ -114,14 +115,14 @@ impl Folder<'_> {
             let names = files.iter().map(|file| file.name).chain(key.as_ref().map(|_| KEY));
             let shown: Vec<_> = names.map(|file| (meaning(file), out.join(file))).collect();
             match key {
-                Some(key) => key.complete(&files)?,
+                Some(key) => on_disk(move || key.complete(&files)).await?,
                 None => self.update(files, &certificate)?,
             }
-            Ok(shown)
+            Ok::<_, CommandError>(shown)
         };
         let help =
             "the group has the new certificate. To complete the folder, run the same command again".into();
-        let files = write().map_err(|error: CommandError| CommandError { help, ..error })?;
+        let files = write.await.map_err(|error| CommandError { help, ..error })?;
         let details = match &enrollment.purpose {
             // Nothing of a plain client ends, so its command needs no further answer.
             EnrollmentPurpose::Add(new) if is_plain => {
@@ -159,7 +160,7 @@ impl Folder<'_> {
     }
 
     /// What the group is asked to list, and the new key unless the client has its own.
-    fn source(
+    async fn source(
         &self,
         previous: Option<ClientCertificate>,
         default_days: u16,
@@ -182,8 +183,12 @@ impl Folder<'_> {
         }
         let (kept_type, subject) = previous.map(|it| (it.key_type, it.subject)).unzip();
         let key_type = self.options.key_type.or(kept_type).unwrap_or(KeyAlgorithm::Ec(Curve::P256));
-        let (owner, generate) = (format!("client-{}", self.name), || files::generate_key(key_type));
-        let new = NewCredentials::begin_with(self.out, &owner, CONFIG, &[PKCS12, PKCS12_PASSWORD], generate)?;
+        let (out, owner) = (self.out.to_owned(), format!("client-{}", self.name));
+        let generate = move || files::generate_key(key_type);
+        let new = on_disk(move || {
+            NewCredentials::begin_with(&out, &owner, CONFIG, &[PKCS12, PKCS12_PASSWORD], generate)
+        })
+        .await?;
         let public_key = files::public_key(new.key())?;
         if self.options.key_type.is_some()
             && PublicKey::parse(&public_key).map(|key| key.algorithm()) != Some(key_type)
@@ -217,6 +222,11 @@ impl Folder<'_> {
         });
         Ok(files.iter().try_for_each(|file| file.write(self.out))?)
     }
+}
+
+/// Waits for the disk on another thread, so that `apply` goes on with other clients, whose folders share the syncs.
+async fn on_disk<T: Send + 'static>(write: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    spawn_blocking(write).await.map_err(|error| CommandError::io("writing a client's folder", &error))?
 }
 
 /// A partition that the enrollment creates is for KMIP, and its token is not named.

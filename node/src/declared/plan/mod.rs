@@ -60,6 +60,8 @@ pub struct Plan {
     pub(super) faults: Vec<Fault>,
     /// What those parts would have created.
     missing: BTreeSet<Subject>,
+    /// True if a step may open a request for approval.
+    is_guarded: bool,
 }
 
 pub(super) struct Step {
@@ -185,7 +187,7 @@ pub fn plan(file: &Declared, group: &Present, context: &Context) -> Planned<Plan
         group,
         context,
         options: group.settings.options,
-        plan: Plan::default(),
+        plan: Plan { is_guarded: !group.rules.active.is_empty(), ..Plan::default() },
         prunable: Vec::new(),
         allowed: BTreeMap::new(),
     };
@@ -393,6 +395,68 @@ impl Step {
             self.client().map(Subject::Client),
         ];
         all.into_iter().flatten().collect()
+    }
+}
+
+// Which steps are made at the same time.
+
+/// The steps of one key or one client, which are made in their order. Any other step is a chain by itself.
+pub(in crate::declared) type Chain<'a> = &'a [Step];
+
+/// Neighbouring chains of the same kind do not depend on each other.
+#[derive(PartialEq)]
+enum ChainKind {
+    Key,
+    /// Its creation warns of the EC keys that it hides from libp11, so it waits for those before it.
+    OtherPair,
+    Client,
+}
+
+impl Step {
+    /// The one key or client that it changes. A revocation has none, because all that follows it waits for it.
+    fn target(&self) -> Option<Subject> {
+        match &self.request {
+            _ if self.is_urgent() => None,
+            Request::CreateKey { .. } => self.prepares(),
+            Request::CreateRing { ring, .. } => Some(Subject::Key(ring.partition.clone(), ring.name.id())),
+            Request::RecordUses { partition, label, .. } => {
+                Some(Subject::Key(partition.clone(), label.clone()?))
+            }
+            _ => self.client().map(Subject::Client),
+        }
+    }
+
+    /// The kind of the chain that it begins. None if that is made alone.
+    fn chain_kind(&self) -> Option<ChainKind> {
+        match (self.target()?, &self.request) {
+            (Subject::Client(_), _) => Some(ChainKind::Client),
+            (
+                _,
+                Request::CreateKey { algorithm, .. }
+                | Request::CreateRing { spec: RingSpec { algorithm, .. }, .. },
+            ) => {
+                match algorithm {
+                    // Such a key would use up its timeout while the token generates the others.
+                    KeyAlgorithm::Rsa { .. } | KeyAlgorithm::SlhDsa(..) => None,
+                    KeyAlgorithm::Ec(_) => Some(ChainKind::Key),
+                    _ if algorithm.is_pair() => Some(ChainKind::OtherPair),
+                    _ => Some(ChainKind::Key),
+                }
+            }
+            _ => Some(ChainKind::Key),
+        }
+    }
+}
+
+impl Plan {
+    /// Its steps in their order, in stages. The chains of a stage may be made at the same time. Under an approval rule a
+    /// stage has only one, so that the requests are numbered in the order of the plan, and the first steps get theirs first.
+    pub(in crate::declared) fn stages(&self) -> Vec<Vec<Chain<'_>>> {
+        let chains = self.steps.chunk_by(|a, b| a.target().is_some_and(|it| Some(it) == b.target()));
+        let are_independent = |a: &Chain<'_>, b: &Chain<'_>| {
+            !self.is_guarded && a[0].chain_kind().is_some_and(|it| Some(it) == b[0].chain_kind())
+        };
+        Vec::from_iter(chains).chunk_by(are_independent).map(<[_]>::to_vec).collect()
     }
 }
 

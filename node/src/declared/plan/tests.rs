@@ -3,8 +3,8 @@ use crate::declared::file::Source;
 use crate::declared::present::by_client;
 use crate::output::{names, sample_group};
 use keyraft_core::domain::{
-    ClientRecord, ClientRole, Feature, Fingerprint, LoginMethod, OperatorRole, OperatorScope, Principal,
-    QuotaUsage, Resource,
+    ApprovalRule, ClientRecord, ClientRole, Feature, Fingerprint, LoginMethod, OperatorRole, OperatorScope,
+    Principal, QuotaUsage, Resource, RuleScope,
 };
 use keyraft_protocol::{ClientRow, GroupSettings, QuotaRow};
 
@@ -189,4 +189,33 @@ fn full_group_is_planned_and_a_removal_makes_room() {
     assert!(
         steps.len() == 3 && steps[0] == "remove client c0" && steps[2].starts_with("create client c10000")
     );
+}
+
+/// The names of the steps: `+` joins those of a chain, a space the chains of a stage, and `;` the stages.
+fn stages(group: &Present, file: &str) -> String {
+    let file = Source::read("f", file.as_bytes()).and_then(|source| source.parse()).expect("is valid");
+    let Ok(plan) = plan(&file, group, &Context { prune: true, ..Context::default() }) else {
+        panic!("has no plan")
+    };
+    let chain = |chain: &Chain<'_>| names(chain.iter().map(|step| &step.change.name)).join("+");
+    names(plan.stages().iter().map(|stage| names(stage.iter().map(chain)).join(" "))).join("; ")
+}
+
+#[test]
+fn only_neighbouring_keys_or_clients_are_made_at_the_same_time() {
+    let file = "[partitions.p.keys]
+        a = { type = 'aes:256', audit_uses = true }
+        b.type = 'ec:p256'
+        c.type = 'rsa:2048'
+        d.type = 'rsa:2048'
+        e.type = 'aes:128'
+        [partitions.q]
+        [clients]
+        x.grants = [{ partition = 'p', role = 'user' }, { partition = 'q', role = 'user' }]
+        y.grants = [{ partition = 'q', role = 'user' }]";
+    let mut group = group_with_old_clients(&["old", "older"], false);
+    assert_eq!(stages(&group, file), "old; older; p; p/a+p/a p/b; p/c; p/d; p/e; q; x+x y");
+    let rule = ApprovalRule { required: 2, operators: BTreeSet::new(), life_seconds: 60 };
+    group.rules.active.insert(RuleScope::Group, rule);
+    assert_eq!(stages(&group, file), "old; older; p; p/a+p/a; p/b; p/c; p/d; p/e; q; x+x; y");
 }
