@@ -235,11 +235,11 @@ impl Names {
         }
         let (Some(version), Some(algorithm)) = (version_of(key), key.algorithm) else { return Ok(()) };
         self.quorum.wait_read_index_with_retry().await?;
-        let (latest, now) = (self.lookup.ring_record(partition, &version), Some(self.cx.clock.unix()));
+        let (latest, now) = (self.lookup.ring_record(partition, &version), self.cx.clock.unix());
         let mut own = RingRecord::of(&key.attributes).unwrap_or_default();
         own.created = match origin {
-            Origin::Generated => now,
-            Origin::Elsewhere => own.created.or(now),
+            Origin::Generated => Some(now),
+            Origin::Elsewhere => own.created.or(Some(now)),
             _ => own.created,
         };
         let is_transferred = matches!(origin, Origin::Kept | Origin::Transferred);
@@ -248,23 +248,21 @@ impl Names {
         } else if latest.is_none() {
             own.settings.check(algorithm).map_err(refused)?;
         }
-        key.attributes.extend([own.entering(latest, is_transferred).attribute()]);
+        key.attributes.extend([own.entering(&version, latest, is_transferred, now).attribute()]);
         Ok(())
     }
 
-    /// Refuses a version that is older than the first version of the ring with its name, because it belongs to an earlier
-    /// ring. The date of an imported version proves nothing.
+    /// Refuses a version of one ring if the partition has another with that name.
     pub(super) fn check_same_ring(&self, partition: PartitionId, key: &AttributeRecord) -> ApiResult<()> {
-        let created = RingRecord::of(&key.attributes).and_then(|record| record.created);
-        let (Some(version), Some(created)) = (version_of(key), created) else { return Ok(()) };
-        let began = self.index.rings().get(partition, &version.ring).and_then(|ring| ring.began());
-        if began.is_none_or(|began| began <= created) {
+        let Some(version) = version_of(key) else { return Ok(()) };
+        let there = self.lookup.ring_record(partition, &version);
+        if there.is_none_or(|there| there.identity == RingRecord::identity_of(&key.attributes)) {
             return Ok(());
         }
         let (label, ring) = (version.label(), &version.ring);
         let text = format!(
-            "'{label}' belongs to an earlier key ring, and the partition has a new one with the name '{ring}': use another \
-             partition, or first move the new ring's keys away with 'keyraft key move'"
+            "'{label}' belongs to another key ring than the one that has the name '{ring}' in the partition: use another \
+             partition, or first move that ring's keys away with 'keyraft key move'"
         );
         Err(ApiError::new(FailureKind::Refused, text))
     }
@@ -289,9 +287,12 @@ impl Names {
         }
         let pinned = self.cx.consensus.pin_applied();
         let kept = pinned.state.deleted().kept_after(None);
+        let identity = RingRecord::identity_of(&record.attributes);
         Ok(kept
             .filter(|row| row.partition == partition && row.class.is_resident())
-            .filter_map(|row| version_of(&self.keyring.record(row.content).ok()?))
+            .filter_map(|row| self.keyring.record(row.content).ok())
+            .filter(|other| RingRecord::identity_of(&other.attributes) == identity)
+            .filter_map(|other| version_of(&other))
             .any(|other| other.ring == version.ring && other.number > version.number))
     }
 }

@@ -57,17 +57,6 @@ impl IndexedRing {
         Some((*object, entry.ring.as_ref()?.record.and_then(|record| record.created)))
     }
 
-    /// The date of version 1, if the ring has that and it was generated.
-    pub fn began(&self) -> Option<UnixMillis> {
-        let ((version, _), entry) = self.versions.first_key_value()?;
-        entry
-            .ring
-            .as_ref()?
-            .record?
-            .created
-            .filter(|_| version.number == 1 && entry.flags.is_set(AttributeType::LOCAL))
-    }
-
     /// True if its schedule should have added a version a while ago. One without a date may have any age.
     pub fn is_overdue(&self, now: UnixMillis) -> bool {
         let period = self.latest().settings.rotation_seconds;

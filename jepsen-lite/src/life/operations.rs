@@ -65,8 +65,10 @@ const LABEL: Argument = OneOf(&["a", "b", "c"]);
 const OPTION: Argument =
     OneOf(&["isolated_service=fence", "isolated_service=serve", "primary_override=true"]);
 const RING_VERB: Argument = OneOf(&["rotate", "rotate", "rotate", "retire", "restore", "limit", "use"]);
-const TRANSIT_VERB: Argument =
-    OneOf(&["rotate", "rotate", "rotate", "import", "schedule", "limit", "retire", "delete", "use"]);
+const TRANSIT_VERB: Argument = OneOf(&[
+    "rotate", "rotate", "rotate", "import", "schedule", "limit", "retire", "retire", "restore", "restore",
+    "replace", "delete", "use",
+]);
 const NAME: Argument = OneOf(&["x", "x", "y"]);
 const PUT_IF: Argument =
     OneOf(&["always", "always", "always", "if-absent", "if-current", "if-current", "if-earlier"]);

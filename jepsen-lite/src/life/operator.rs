@@ -128,6 +128,8 @@ pub struct Life<'a> {
     pub ring: Ring,
     /// The last ciphertexts, signatures and HMACs of the service's rings.
     pub made: Vec<super::transit::Made>,
+    /// The versions that steps have deleted from those rings.
+    pub removed_versions: Vec<super::transit::RemovedVersion>,
     /// The partitions in which a step has tried to give the application a scope.
     pub scoped: BTreeSet<String>,
     pub mac: Option<OpenMac>,
@@ -302,6 +304,7 @@ impl<'a> Life<'a> {
             tokens: Vec::new(),
             ring: Ring::default(),
             made: Vec::new(),
+            removed_versions: Vec::new(),
             scoped: BTreeSet::new(),
             mac: None,
             approvals: Approvals::default(),

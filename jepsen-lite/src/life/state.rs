@@ -72,6 +72,8 @@ pub struct Partition {
 /// A key ring of [`SERVICE`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServiceRing {
+    /// The step that has added it, which tells it from other rings with its name.
+    pub began: u32,
     /// By its number, the step that has added each version.
     pub versions: BTreeMap<u32, u32>,
     /// Its lowest version that decrypts or verifies.
@@ -291,7 +293,9 @@ impl State {
             partition.leases.clear();
         }
         state.hidden.clear();
-        state.rings.values_mut().flat_map(|ring| ring.versions.values_mut()).for_each(|step| *step = 0);
+        for ring in state.rings.values_mut() {
+            ring.versions.values_mut().chain([&mut ring.began]).for_each(|step| *step = 0);
+        }
         state.contents.values_mut().for_each(|content| *content = content.visible());
         state.deleted_contents.iter_mut().for_each(|(_, content)| *content = Content::default());
         state

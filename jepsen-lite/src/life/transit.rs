@@ -38,6 +38,18 @@ pub struct Made {
     value: Versioned,
 }
 
+/// A version that was retired, or deleted with its ring.
+#[derive(Clone, Debug)]
+pub struct RemovedVersion {
+    label: String,
+    ring: String,
+    /// See [`ServiceRing::began`].
+    began: u32,
+    number: u32,
+    /// The step that has added it.
+    step: u32,
+}
+
 /// A path, and a body that is null for a read.
 type Request = (String, Value);
 
@@ -148,40 +160,124 @@ impl Life<'_> {
         let (name, ring) = match state.rings.into_iter().find(|(name, _)| name.starts_with(kind)) {
             Some(existing) => existing,
             None if verb == "use" => return Ok(()),
-            None => self.add_ring(at, kind, matches!(verb, "import" | "schedule"), serial)?,
+            None => {
+                let name = format!("{kind}-{serial}");
+                let ring = self.add_ring(at, &name, verb, serial)?;
+                (name, ring)
+            }
+        };
+        let ring = match verb {
+            "replace" if ring.began != serial => {
+                self.change_ring(at, &name, ring, "delete", serial)?;
+                self.add_ring(at, &name, verb, serial)?
+            }
+            "restore" => self.restore_service_version(at, &name, ring)?,
+            _ => ring,
         };
         let Some(after) = self.change_ring(at, &name, ring.clone(), verb, serial)? else { return Ok(()) };
         self.use_service_ring(at, &name, &after, after.newest() > ring.newest())
     }
 
-    fn add_ring(
-        &mut self,
-        at: usize,
-        kind: &str,
-        imports: bool,
-        serial: u32,
-    ) -> Checked<(String, ServiceRing)> {
-        let name = format!("{kind}-{serial}");
-        let (add, versions) = if imports {
-            let (file, (text, made)) = (self.new_file(), backup(&name, serial));
-            self.write(&file, text.as_bytes());
-            self.made.extend(made);
-            self.count("transit backups imported");
-            (format!("key import {file}"), vec![(1, IMPORTED), (2, IMPORTED)])
-        } else {
-            let algorithm = if signs(&name) { kind } else { "aes:256" };
-            (format!("key-ring create {name} --type {algorithm} --hmac-keys true"), vec![(1, serial)])
+    fn add_ring(&mut self, at: usize, name: &str, verb: &str, serial: u32) -> Checked<ServiceRing> {
+        let (add, versions) = match verb {
+            "import" | "schedule" => {
+                let (file, (text, made)) = (self.new_file(), backup(name, serial));
+                self.write(&file, text.as_bytes());
+                self.made.extend(made);
+                self.count("transit backups imported");
+                (Some(format!("key import {file}")), vec![(1, IMPORTED), (2, IMPORTED)])
+            }
+            // Only the service can use a name again while the versions of an earlier ring are kept.
+            "replace" => (None, vec![(1, serial)]),
+            _ => {
+                let algorithm = if signs(name) { "ed25519" } else { "aes:256" };
+                (
+                    Some(format!("key-ring create {name} --type {algorithm} --hmac-keys true")),
+                    vec![(1, serial)],
+                )
+            }
         };
-        let set = format!("key-ring set {name} --deletion-allowed true --publish-jwks {}", signs(&name));
-        let ring = ServiceRing { versions: versions.into_iter().collect(), minimum: 1 };
-        self.change_by(at, &Change::SetRing(name.clone(), Some(ring.clone())), true, |life| {
-            [add, set].iter().try_for_each(|line| life.ring_command(at, line))
+        let set = format!("key-ring set {name} --deletion-allowed true --publish-jwks {}", signs(name));
+        let ring = ServiceRing { began: serial, versions: versions.into_iter().collect(), minimum: 1 };
+        self.change_by(at, &Change::SetRing(name.into(), Some(ring.clone())), true, |life| {
+            let key_type = if signs(name) { "ed25519" } else { "aes256-gcm96" };
+            match add {
+                Some(line) => life.ring_command(at, &line)?,
+                None => life.post_to_keys(at, name, json!({ "type": key_type }))?,
+            }
+            life.ring_command(at, &set)
         })?;
-        Ok((name, ring))
+        Ok(ring)
     }
 
     fn ring_command(&mut self, at: usize, line: &str) -> Result<(), CommandError> {
         self.command(at, &format!("{line} --partition {SERVICE}")).map(drop)
+    }
+
+    fn post_to_keys(&mut self, at: usize, path: &str, body: Value) -> Result<(), CommandError> {
+        match &self.send_http(at, &[(format!("/v1/{SERVICE}/transit/keys/{path}"), body)])[..] {
+            [(200, _)] => Ok(()),
+            answers => Err(CommandError::new(Exit::Refused, format!("{answers:?}"), "")),
+        }
+    }
+
+    /// The labels that `key list` prints with these options.
+    fn service_labels(&mut self, at: usize, options: &str) -> Checked<Vec<String>> {
+        let listed = self.command(at, &format!("key list --partition {SERVICE}{options}"));
+        let listed = listed
+            .or_else(|error| Check::Effects.fails(format!("the group is OK, but a list fails: {error}")))?;
+        let rows = listed["objects"].as_array().into_iter().flatten();
+        Ok(rows.filter_map(|row| row["label"].as_str().map(String::from)).collect())
+    }
+
+    /// Precedes a deletion. Only the versions that are then kept count as removed.
+    fn note_removal(&mut self, at: usize, name: &str, ring: &ServiceRing) -> Checked {
+        let labels = self.service_labels(at, "")?;
+        for (&number, &step) in &ring.versions {
+            let start = format!("key-ring/{name}/v{number}-");
+            let label =
+                labels.iter().find(|label| label.starts_with(&start) && !label.ends_with("/hmac")).cloned();
+            let removed =
+                |label| RemovedVersion { label, ring: name.into(), began: ring.began, number, step };
+            self.removed_versions.extend(label.map(removed));
+        }
+        Ok(())
+    }
+
+    /// The ring refuses a version of another ring with its name, and takes one that was retired from it. Returns the ring.
+    fn restore_service_version(
+        &mut self,
+        at: usize,
+        name: &str,
+        mut ring: ServiceRing,
+    ) -> Checked<ServiceRing> {
+        let labels = self.service_labels(at, " --deleted")?;
+        let is_kept = |label: &String| labels.contains(label) && labels.contains(&format!("{label}/hmac"));
+        let kept = self.removed_versions.iter().filter(|it| it.ring == name && is_kept(&it.label));
+        let (own, foreign): (Vec<_>, Vec<_>) = kept.cloned().partition(|it| it.began == ring.began);
+        if let Some(RemovedVersion { label, .. }) = foreign.last() {
+            match self.ring_command(at, &format!("key restore {label}")) {
+                Err(error) if error.message.contains("another key ring") => {
+                    self.count("versions of another ring refused");
+                }
+                result => {
+                    return Check::Effects
+                        .fails(format!("the restore of {label} into {ring:?} gives {result:?}"));
+                }
+            }
+        }
+        let is_missing = |number: u32| number < ring.newest() && !ring.versions.contains_key(&number);
+        if let Some(RemovedVersion { label, number, step, .. }) =
+            own.into_iter().rfind(|it| is_missing(it.number))
+        {
+            ring.versions.insert(number, step);
+            let line = format!("key restore {label} {label}/hmac");
+            self.change_by(at, &Change::SetRing(name.into(), Some(ring.clone())), true, |life| {
+                life.ring_command(at, &line)
+            })?;
+            self.count("versions of a service restored");
+        }
+        Ok(ring)
     }
 
     /// Returns what is left of the ring.
@@ -193,6 +289,9 @@ impl Life<'_> {
         verb: &str,
         serial: u32,
     ) -> Checked<Option<ServiceRing>> {
+        if matches!(verb, "retire" | "delete") {
+            self.note_removal(at, name, &ring)?;
+        }
         let newest = ring.newest();
         let is_due = verb == "schedule" && ring.versions[&newest] == IMPORTED;
         ring.versions.extend((is_due || verb == "rotate").then_some((newest + 1, serial)));
@@ -204,7 +303,7 @@ impl Life<'_> {
                 vec![limit(ring.minimum)]
             }
             "retire" => {
-                ring = ServiceRing { versions: ring.versions.split_off(&newest), minimum: newest };
+                ring = ServiceRing { versions: ring.versions.split_off(&newest), minimum: newest, ..ring };
                 vec![limit(newest), format!("key-ring retire {name} --below {newest}")]
             }
             "delete" => vec![format!("key-ring delete {name}")],
@@ -212,12 +311,8 @@ impl Life<'_> {
         };
         let after = (verb != "delete").then_some(ring);
         self.change_by(at, &Change::SetRing(name.into(), after.clone()), true, |life| {
-            let rotation = (format!("/v1/{SERVICE}/transit/keys/{name}/rotate"), json!({}));
-            if verb == "rotate"
-                && let [(status, answer)] = &life.send_http(at, &[rotation])[..]
-                && *status != 200
-            {
-                return Err(CommandError::new(Exit::Refused, format!("{status} {answer}"), ""));
+            if verb == "rotate" {
+                life.post_to_keys(at, &format!("{name}/rotate"), json!({}))?;
             }
             lines.iter().try_for_each(|line| life.ring_command(at, line))
         })?;

@@ -177,7 +177,7 @@ async fn read_rings(objects: ObjectClient<Requests<'_>>) -> Result<BTreeMap<Stri
     let rings = parts.into_iter().map(|(name, rows)| {
         let Listing { name, versions, settings, .. } = Listing::of(name, rows);
         let versions = versions.iter().map(|version| (version.name.number, 0)).collect();
-        (name.to_string(), ServiceRing { versions, minimum: settings.min_decryption_version })
+        (name.to_string(), ServiceRing { began: 0, versions, minimum: settings.min_decryption_version })
     });
     Ok(rings.collect())
 }

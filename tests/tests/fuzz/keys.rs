@@ -285,15 +285,19 @@ fn texts_and_settings_of_key_rings() {
         ..Default::default()
     };
     let record = RingRecord {
+        identity: Some(6),
         created: Some(keyraft_core::clock::UnixMillis(7)),
-        is_announced: true,
+        announced: Some(keyraft_core::clock::UnixMillis(8)),
         revision: 5,
         settings,
         is_transferred: true,
     };
     let change =
         RingChange { min_encryption_version: Some(3), has_hmac_keys: Some(true), ..Default::default() };
-    assert_eq!(bytes(&record), [codec::FORMAT_VERSION, 1, 7, 1, 5, 251, 0x10, 0x0e, 2, 0, 0, 1, 0, 1]);
+    assert_eq!(
+        bytes(&record),
+        [codec::FORMAT_VERSION, 1, 6, 1, 7, 1, 8, 5, 251, 0x10, 0x0e, 2, 0, 0, 1, 0, 1]
+    );
     assert_eq!(bytes(&change), [codec::FORMAT_VERSION, 0, 0, 1, 3, 0, 0, 1, 1]);
     fuzz(vec![bytes(&record)], |value| RingRecord::of(&[(A::RING, V::Bytes(value.into()))].into()).is_some());
     fuzz(vec![bytes(&change)], |value| {

@@ -107,9 +107,8 @@ impl Objects {
             latest.settings = change.apply(latest.settings, algorithm, version.number).map_err(refused)?;
             latest.is_transferred = false;
         }
-        let RingRecord { created, is_announced, .. } = RingRecord::of(&old.attributes).unwrap_or_default();
-        let record =
-            RingRecord { created, is_announced, revision: latest.revision.saturating_add(1), ..latest };
+        let RingRecord { created, announced, .. } = RingRecord::of(&old.attributes).unwrap_or_default();
+        let record = RingRecord { created, announced, revision: latest.revision.saturating_add(1), ..latest };
         let mut new = old.clone();
         new.attributes.extend([record.attribute()]);
         Ok((new, (!change.is_empty()).then_some(condition)))

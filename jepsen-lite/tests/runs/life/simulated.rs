@@ -79,6 +79,8 @@ fn scripts_pass_and_have_every_operation() {
         "transit/hmac",
         "transit backups imported",
         "rotations on schedule",
+        "versions of a service restored",
+        "versions of another ring refused",
         "ciphertexts accepted by transit",
         "ciphertexts accepted by transit without a quorum",
         "ciphertexts refused by transit",

@@ -10,6 +10,7 @@ use keyraft_core::limits;
 use keyraft_protocol::{Condition, ObjectRow};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// One version of a ring.
 #[derive(Clone, Debug)]
@@ -53,11 +54,10 @@ impl Version {
         (&self.name, self.protects(), self.record)
     }
 
-    /// True while verifiers may have a JWKS without it. A date that a wrong clock has made delays nothing.
-    fn is_in_lead_time(&self, now: UnixMillis) -> bool {
-        let age =
-            self.record.filter(|record| record.is_announced).and_then(|record| record.created?.age(now));
-        age.is_some_and(|age| u128::from(age) < limits::JWKS_LEAD_TIME.as_millis())
+    /// For how long verifiers may still have a JWKS without it. A date that a wrong clock has made delays nothing.
+    fn lead_time_left(&self, now: UnixMillis) -> Duration {
+        let age = self.record.and_then(|record| record.announced?.age(now));
+        limits::JWKS_LEAD_TIME.saturating_sub(age.map_or(Duration::MAX, Duration::from_millis))
     }
 }
 
@@ -126,11 +126,15 @@ impl Listing {
             )));
         }
         for earlier in self.versions.iter().rev().skip(1) {
-            let waits = self.settings.publishes_jwks && current.is_in_lead_time(now);
+            let left = current.lead_time_left(now);
+            let waits = self.settings.publishes_jwks && !left.is_zero();
             if !waits || !earlier.protects() || earlier.name.number < minimum {
                 break;
             }
-            current = earlier;
+            // One that was restored can be in the JWKS for a shorter time than its successor.
+            if earlier.lead_time_left(now) <= left + limits::CLOCK_TOLERANCE {
+                current = earlier;
+            }
         }
         Ok(current)
     }
@@ -199,12 +203,12 @@ mod tests {
         let name: RingName = "t".parse().expect("is a name");
         let row = |(minute, number): (&u64, u32)| {
             let label = RingVersion { ring: name.clone(), number, random: 7 }.label();
-            let created = Some(UnixMillis(minute * MINUTE));
+            let announced = Some(UnixMillis(minute * MINUTE));
             let attributes = Attributes::from([
                 (A::LABEL, V::Bytes(label.into())),
                 (A::ID, V::Bytes(name.id().into())),
                 (A::SIGN, V::Bool(true)),
-                RingRecord { created, is_announced: true, settings, ..RingRecord::default() }.attribute(),
+                RingRecord { announced, settings, ..RingRecord::default() }.attribute(),
             ]);
             let (class, algorithm) = (ObjectClass::PrivateKey, Some(KeyAlgorithm::Ed25519));
             ObjectRow { object: ObjectId(number.into()), class, algorithm, attributes, warnings: Vec::new() }
@@ -220,6 +224,8 @@ mod tests {
         let published = RingSettings { publishes_jwks: true, ..RingSettings::default() };
         assert_eq!([101, 114, 115, 116].map(|now| signer(&[0, 100, 101], published, now)), [1, 1, 2, 3]);
         assert_eq!(signer(&[100], published, 100), 1);
+        assert_eq!(signer(&[105, 100], published, 106), 2, "the first one was restored");
+        assert_eq!(signer(&[0, 105, 100], published, 106), 1);
         assert_eq!(signer(&[0, 100], RingSettings::default(), 100), 2);
         assert_eq!(signer(&[0, 100], RingSettings { min_encryption_version: 2, ..published }, 100), 2);
         assert_eq!(signer(&[0, 9_000], published, 100), 2, "a wrong clock has dated it");

@@ -2,7 +2,8 @@
 //!
 //! The group stores no ring. Each version has a [`RingRecord`] with the settings that the ring had when the version was
 //! created or last changed, and the record with the highest revision counts. So a change of the settings is one change of
-//! one key. A key that enters a ring gets the ring's settings: see [`RingRecord::entering`].
+//! one key. The record also has the ring's identity, because a name can be used again. A key that enters a ring gets both:
+//! see [`RingRecord::entering`].
 
 use std::fmt;
 use std::str::FromStr;
@@ -362,10 +363,13 @@ pub fn format_rotation(seconds: u64) -> String {
 /// The value of CKA_KEYRAFT_RING. The order of the fields is the stored format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingRecord {
+    /// Tells the ring from others with its name. It is the random part of the version that began the ring, and None if
+    /// that version had no record.
+    pub identity: Option<u64>,
     /// When the version was created. None if it is older than its record.
     pub created: Option<UnixMillis>,
-    /// True if it was created while the JWKS was published, so that verifiers have to learn of it before it signs.
-    pub is_announced: bool,
+    /// When it entered the ring, if the JWKS was published then. Verifiers have to learn of it before it signs.
+    pub announced: Option<UnixMillis>,
     /// Counts the changes of the settings.
     pub revision: u32,
     pub settings: RingSettings,
@@ -376,14 +380,32 @@ pub struct RingRecord {
 
 impl RingRecord {
     /// What becomes of a key's own record when it enters a ring that has `latest`, or begins one. Only the first version
-    /// chooses the settings. But the versions of a ring can be transferred in any order, and the later settings then count.
+    /// chooses the identity and the settings. But the versions of a ring can be transferred in any order, and the later
+    /// settings then count.
     #[must_use]
-    pub fn entering(self, latest: Option<Self>, is_transferred: bool) -> Self {
+    pub fn entering(
+        self,
+        version: &RingVersion,
+        latest: Option<Self>,
+        is_transferred: bool,
+        now: UnixMillis,
+    ) -> Self {
+        let identity = match latest {
+            Some(ring) => ring.identity,
+            // The other versions of its ring may follow, so it gets no identity that they lack.
+            None if is_transferred => self.identity,
+            None => self.identity.or(Some(version.random)),
+        };
         let is_transferred = is_transferred && latest.is_none_or(|ring| ring.is_transferred);
         let kept = latest.filter(|ring| !is_transferred || ring.revision >= self.revision);
         let own = if is_transferred { self } else { Self { revision: 0, ..self } };
-        let is_announced = latest.is_some_and(|ring| ring.settings.publishes_jwks);
-        Self { created: self.created, is_announced, is_transferred, ..kept.unwrap_or(own) }
+        let announced = latest.is_some_and(|ring| ring.settings.publishes_jwks).then_some(now);
+        Self { identity, created: self.created, announced, is_transferred, ..kept.unwrap_or(own) }
+    }
+
+    /// The identity of the ring in which a key is or was a version.
+    pub fn identity_of(attributes: &Attributes) -> Option<u64> {
+        Self::of(attributes)?.identity
     }
 
     /// That of a key, or in a template.
@@ -418,6 +440,11 @@ mod tests {
     use super::*;
 
     const AES: KeyAlgorithm = KeyAlgorithm::Aes { bits: 256 };
+    const NOW: UnixMillis = UnixMillis(9);
+
+    fn version() -> RingVersion {
+        RingVersion { ring: "r".parse().expect("is a name"), number: 2, random: 7 }
+    }
 
     #[test]
     fn names_are_no_paths_and_fit_into_labels() {
@@ -475,7 +502,7 @@ mod tests {
     fn entering_key_brings_settings_only_to_a_new_ring_or_to_one_that_is_being_transferred() {
         let record = |revision, min_decryption_version, is_transferred| {
             let settings = RingSettings { min_decryption_version, ..RingSettings::default() };
-            RingRecord { revision, settings, is_transferred, ..RingRecord::default() }
+            RingRecord { identity: Some(1), revision, settings, is_transferred, ..RingRecord::default() }
         };
         let key = record(5, 1, false);
         for (ring, is_transferred, expected) in [
@@ -487,7 +514,42 @@ mod tests {
             (Some(record(2, 3, true)), true, record(5, 1, true)),
             (Some(record(5, 3, true)), true, record(5, 3, true)),
         ] {
-            assert_eq!(key.entering(ring, is_transferred), expected, "{ring:?} {is_transferred}");
+            assert_eq!(
+                key.entering(&version(), ring, is_transferred, NOW),
+                expected,
+                "{ring:?} {is_transferred}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_key_that_begins_a_ring_chooses_its_identity() {
+        let record = |identity| RingRecord { identity, ..RingRecord::default() };
+        for (own, ring, is_transferred, expected) in [
+            (None, None, false, Some(7)),
+            (None, None, true, None),
+            (Some(1), None, false, Some(1)),
+            (Some(1), None, true, Some(1)),
+            (None, Some(Some(2)), false, Some(2)),
+            (Some(1), Some(Some(2)), false, Some(2)),
+            (Some(1), Some(None), false, None),
+        ] {
+            let entered = record(own).entering(&version(), ring.map(record), is_transferred, NOW);
+            assert_eq!(entered.identity, expected, "{own:?} {ring:?} {is_transferred}");
+        }
+    }
+
+    #[test]
+    fn key_of_any_age_is_announced_when_it_enters_a_published_ring() {
+        let settings = RingSettings { publishes_jwks: true, ..RingSettings::default() };
+        let long_ago = Some(UnixMillis(1));
+        let old = RingRecord { created: long_ago, announced: long_ago, settings, ..RingRecord::default() };
+        for is_transferred in [false, true] {
+            let announced = |ring| old.entering(&version(), ring, is_transferred, NOW).announced;
+            assert_eq!(
+                [Some(old), Some(RingRecord::default()), None].map(announced),
+                [Some(NOW), None, None]
+            );
         }
     }
 
