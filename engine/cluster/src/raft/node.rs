@@ -228,6 +228,7 @@ impl Consensus {
         let growth = self.state().read(|state| growth_of(&command, state));
         let _admitted = self.admit_proposal(growth, bytes).await?;
         let _announcement = self.state().announce(command.new_objects().iter().map(|object| (object, None)));
+        self.inner.pacing.note_proposal(&command);
         let (responder, committed, written) = ProgressResponder::<TypeConfig, _>::new();
         // This handle is kept until the result is there, because openraft warns if nobody listens.
         let committed = committed.map(drop).shared();

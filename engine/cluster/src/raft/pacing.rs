@@ -4,8 +4,8 @@
 //! says the same and replaces it.
 //!
 //! No follower has to apply a change of values unless it has callers that read or watch. Such a follower is told at once.
-//! The others are told later, and one that the quorum has done without gets its further entries in batches. That ends as
-//! soon as the quorum needs it again, or it has a caller.
+//! The others are told later, and one that answers only after the quorum has committed gets its further entries in
+//! batches. That ends as soon as the quorum needs it again, it has a caller, or a change waits for every member.
 
 use futures::stream::{Stream, StreamExt};
 use keyraft_core::domain::MemberId;
@@ -16,6 +16,7 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -30,7 +31,12 @@ const CALLERS_MEMORY: Duration = Duration::from_secs(3);
 pub(super) struct Pacing {
     /// When each follower has last asked on behalf of a caller.
     asked: Mutex<BTreeMap<MemberId, Instant>>,
-    first_caller: Notify,
+    /// When a change that waits for every member was last proposed.
+    all_needed: Mutex<Option<Instant>>,
+    /// Ends the waits, after one of these two has begun to matter.
+    needed: Notify,
+    /// The latest commit in a request to any follower.
+    committed: AtomicU64,
     /// Only one follower pauses at a time, so that the others remain a quorum.
     pause: tokio::sync::Mutex<()>,
 }
@@ -43,28 +49,26 @@ enum Next {
     NoticeWaits,
     /// It waits longer, unless the follower gets a caller.
     Unattended,
-    /// Entries wait too.
-    Batch,
+    /// Entries wait too, if the entry with this index was committed before the follower's answer.
+    Batch(u64),
+}
+
+/// The creation of a key waits for every member.
+fn creates_keys(command: &Command) -> bool {
+    matches!(command, Command::Finalize { .. }) || !command.new_objects().is_empty()
 }
 
 /// `is_busy` is true if the request has closely followed another, which makes a further one likely.
 fn next_after(request: &AppendEntriesRequest<TypeConfig>, is_busy: bool, has_callers: bool) -> Next {
-    let AppendEntriesRequest { entries, leader_commit, .. } = request;
+    let entries = &request.entries;
     let commands = || entries.iter().filter_map(command_of);
     let is_watched = commands().any(Command::changes_values);
-    // The creation of a key waits for every member.
-    let has_keys =
-        commands().any(|it| matches!(it, Command::Finalize { .. }) || !it.new_objects().is_empty());
-    let was_dispensable = entries
-        .first()
-        .zip(leader_commit.as_ref())
-        .is_some_and(|(first, commit)| first.log_id.index <= commit.index);
     let catches_up = entries.len() as u64 >= APPEND_ENTRIES_MAX / 2;
-    match () {
-        () if !entries.iter().all(is_routine) || is_watched && has_callers && !is_busy => Next::AtOnce,
-        () if !is_watched || has_callers || has_keys => Next::NoticeWaits,
-        () if was_dispensable && !catches_up => Next::Batch,
-        () => Next::Unattended,
+    match entries.first() {
+        _ if !entries.iter().all(is_routine) || is_watched && has_callers && !is_busy => Next::AtOnce,
+        _ if !is_watched || has_callers || commands().any(creates_keys) => Next::NoticeWaits,
+        Some(first) if !catches_up => Next::Batch(first.log_id.index),
+        _ => Next::Unattended,
     }
 }
 
@@ -73,23 +77,35 @@ impl Pacing {
         let mut asked = self.asked.lock();
         if asked.insert(member, Instant::now()).is_none_or(|at| at.elapsed() >= CALLERS_MEMORY) {
             asked.retain(|_, at| at.elapsed() < CALLERS_MEMORY);
-            self.first_caller.notify_waiters();
+            self.needed.notify_waiters();
         }
+    }
+
+    pub fn note_proposal(&self, command: &Command) {
+        if !command.is_routine() || creates_keys(command) {
+            *self.all_needed.lock() = Some(Instant::now());
+            self.needed.notify_waiters();
+        }
+    }
+
+    /// A wait that begins after the proposal, but before its entry is sent, must end too.
+    fn is_needed(&self, member: MemberId) -> bool {
+        self.has_callers(member) || self.all_needed.lock().is_some_and(|at| at.elapsed() < UNATTENDED_DELAY)
     }
 
     fn has_callers(&self, member: MemberId) -> bool {
         self.asked.lock().get(&member).is_some_and(|at| at.elapsed() < CALLERS_MEMORY)
     }
 
-    /// Waits for [`UNATTENDED_DELAY`], or until the follower has a caller.
+    /// Waits for [`UNATTENDED_DELAY`], or until the follower is needed.
     async fn wait_unattended(&self, member: MemberId) {
         let attended = async {
             loop {
-                let first_caller = self.first_caller.notified();
-                if self.has_callers(member) {
+                let needed = self.needed.notified();
+                if self.is_needed(member) {
                     return;
                 }
-                first_caller.await;
+                needed.await;
             }
         };
         let _ = timeout(UNATTENDED_DELAY, attended).await;
@@ -103,15 +119,18 @@ impl Pacing {
         futures::stream::unfold(
             (self, requests.fuse(), Next::AtOnce),
             move |(pacing, mut requests, mut next)| async move {
-                if next == Next::Batch {
+                if let Next::Batch(first) = next {
                     next = Next::Unattended;
-                    if let Ok(_only_one) = pacing.pause.try_lock() {
+                    if first <= pacing.committed.load(Relaxed)
+                        && let Ok(_only_one) = pacing.pause.try_lock()
+                    {
                         pacing.wait_unattended(to).await;
                         next = Next::AtOnce;
                     }
                 }
                 let idle_since = Instant::now();
                 let mut request = requests.next().await?;
+                pacing.committed.store(request.leader_commit.map_or(0, |commit| commit.index), Relaxed);
                 let is_busy = idle_since.elapsed() <= COMMIT_NOTICE_DELAY;
                 if request.entries.is_empty() && next != Next::AtOnce {
                     tokio::select! {
@@ -209,6 +228,45 @@ mod tests {
             let (sent, ()) = tokio::join!(sent(pacing.clone(), is_late, [(9, change()), (1, second)]), ask);
             assert_eq!(sent, [(0, 0), (1, 3)]);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn change_that_waits_for_every_member_ends_a_pause() {
+        let removal = || Command::RemoveMember { member: MemberId(3) };
+        for (proposed, waited) in [(removal(), 3), (change().expect("is a command"), 9)] {
+            let pacing = Arc::<Pacing>::default();
+            let propose = async {
+                sleep(Duration::from_millis(13)).await;
+                pacing.note_proposal(&proposed);
+            };
+            let (sent, ()) =
+                tokio::join!(sent(pacing.clone(), true, [(9, change()), (1, change())]), propose);
+            assert_eq!(sent, [(0, 0), (1, waited)]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn follower_pauses_if_another_has_learned_of_the_commit_before_it_answers() {
+        let request = |index: u64, command: Option<Command>| AppendEntriesRequest {
+            vote: Vote::new(1, 1),
+            prev_log_id: None,
+            leader_commit: Some(log_id::<TypeConfig>(1, 1, index - u64::from(command.is_some()))),
+            entries: Vec::from_iter(command.map(|command| Entry {
+                log_id: log_id::<TypeConfig>(1, 1, index),
+                payload: EntryPayload::Normal(command),
+            })),
+        };
+        let pacing = Arc::<Pacing>::default();
+        let requests =
+            || futures::stream::iter([request(1, change()), request(1, None), request(2, change())]);
+        let mut followers = [2, 3].map(|id| Box::pin(pacing.clone().pace(MemberId(id), requests())));
+        let mut waited = Vec::new();
+        for follower in [0, 1, 0, 1] {
+            let start = Instant::now();
+            followers[follower].next().await.expect("has a request");
+            waited.push(start.elapsed());
+        }
+        assert_eq!(waited, [Duration::ZERO, Duration::ZERO, Duration::ZERO, UNATTENDED_DELAY]);
     }
 
     #[tokio::test(start_paused = true)]
