@@ -4,7 +4,7 @@
 #![cfg_attr(not(test), deny(clippy::panic, clippy::unreachable, clippy::unwrap_used))]
 #![cfg_attr(not(test), deny(clippy::print_stderr, clippy::print_stdout))]
 
-pub mod blocking; // blocking work
+pub mod blocking; // work on other threads
 pub mod envelope; // the envelope keys of a running member
 pub mod log_throttle; // limits repeated log messages
 pub mod raft; // the replicated log

@@ -40,6 +40,8 @@ pub struct MemberConfig<D = Domain> {
     /// The cloning domain with which it joins, and recovers from the loss of its token.
     pub domain: D,
     pub timings: Timings,
+    /// From [`crate::raft::runtime_builder`]. Without one, Raft runs in the runtime that starts the member.
+    pub raft_runtime: Option<tokio::runtime::Handle>,
     /// Network interfaces whose state is considered when the primary is selected.
     pub monitored_interfaces: Vec<String>,
     /// Holds virtual addresses on its machine. Without one, this member is passed over as a holder.
@@ -88,6 +90,7 @@ impl MemberConfig<()> {
             dir,
             domain: (),
             timings: Timings::default(),
+            raft_runtime: None,
             monitored_interfaces: Vec::new(),
             address_host: None,
             key_fetcher: None,
@@ -130,6 +133,7 @@ impl MemberConfig<()> {
             token: TokenConfig { pin, ..self.token },
             domain,
             timings: self.timings,
+            raft_runtime: self.raft_runtime,
             monitored_interfaces: self.monitored_interfaces,
             address_host: self.address_host,
             key_fetcher: self.key_fetcher,

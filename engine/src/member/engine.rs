@@ -10,13 +10,14 @@ use super::{
 use crate::addresses::NoAddressHost;
 use crate::admission::DomainStore;
 use crate::admission::machine_secrets::SecretFiles;
+use crate::blocking::run_in;
 use crate::context::{Context, Tasks, unexpected_answer};
 use crate::data_dir::{DataDirError, Identity};
 use crate::discovery::{Discovery, ProcessPeers, SeedAddresses};
 use crate::envelope::EnvelopeKeys;
 use crate::formation::{Formation, Responder};
 use crate::local_changes::LocalChanges;
-use crate::raft::{Consensus, LinkFailure, RaftTransport};
+use crate::raft::{Consensus, ConsensusError, LinkFailure, RaftTransport};
 use crate::reconciler::Progress;
 use crate::requests::{HttpServer, Service};
 use crate::transport;
@@ -79,6 +80,7 @@ impl Listeners {
         let failed = |source| StartError::Listen { address: config.listen.to_string(), source };
         transport::check_open_files().map_err(failed)?;
         let mut listener = TcpListeners::from(transport::bind_tcp(config.listen).await.map_err(failed)?);
+        listener.raft_runtime = config.raft_runtime.clone();
         for port in &config.ports {
             let failed = |source| StartError::Listen { address: port.listen.to_string(), source };
             listener.ports.push(PortListener::open(port).await.map_err(failed)?);
@@ -234,7 +236,9 @@ impl Engine {
         let (peers, clock) = connect(&config, &identity, tls.clone(), environment)?;
         let (discovery, links): (_, Arc<dyn Peers>) = (peers.discovery.clone(), Arc::new(peers));
         let raft_links = Arc::new(PeerRaftTransport(links.clone()));
-        let consensus = Consensus::start(identity.member, log, store, raft_links, config.timings).await?;
+        let starting = Consensus::start(identity.member, log, store, raft_links, config.timings);
+        let consensus =
+            run_in(config.raft_runtime.as_ref(), starting).await.map_err(ConsensusError::from)??;
         consensus.set_conflict(conflict);
         let state = consensus.state().clone();
         let state_at_start = state.read(State::clone);
@@ -399,7 +403,10 @@ fn connect(
     let directory = Arc::new(discovery.directory.clone());
     let (links, clock): (Arc<dyn Peers>, _) = match environment {
         Some(Environment { clock, peers }) => (peers(directory, tls.envelope_keys), clock),
-        None => (Arc::new(Links::new(tls, transport_hello(identity), directory)), MemberClock::default()),
+        None => {
+            let links = Links::new(tls, transport_hello(identity), directory);
+            (Arc::new(links.with_raft_runtime(config.raft_runtime.clone())), MemberClock::default())
+        }
     };
     Ok((ProcessPeers { links, discovery }, clock))
 }

@@ -122,6 +122,7 @@ fn config(index: MachineIndex, dir: PathBuf, token: &Arc<ModelToken>) -> Result<
         },
         ports: Vec::new(),
         http_server: None,
+        raft_runtime: None,
         monitored_interfaces: Vec::new(),
         address_host: None,
         key_fetcher: None,

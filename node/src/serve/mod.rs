@@ -70,7 +70,7 @@ pub fn lock_memory() {
 
 /// Serves until SIGTERM or SIGINT (then the result is Ok), or until the member cannot continue. `again` is
 /// true if the member's process ended unexpectedly before: it skips the checks.
-pub async fn serve(config: &Config, again: bool) -> Result<()> {
+pub async fn serve(config: &Config, again: bool, raft_runtime: tokio::runtime::Handle) -> Result<()> {
     // The lock of the store prevents two processes from using the same token, so it comes first.
     let storage = open_storage_to_serve(config, again).await?;
     unseal_to_serve(config)?;
@@ -85,7 +85,9 @@ pub async fn serve(config: &Config, again: bool) -> Result<()> {
     let start = async {
         let deployment = Some(deployment::of_this_process(config));
         let http_server: Option<Arc<dyn HttpServer>> = Some(http.clone());
-        let member = member::MemberConfig { deployment, http_server, ..config.member_config()? };
+        let raft_runtime = Some(raft_runtime);
+        let member =
+            member::MemberConfig { deployment, http_server, raft_runtime, ..config.member_config()? };
         let files = Some(secrets::files_beside(&config.path));
         let started =
             Engine::start_after_check(member, formation.clone(), token, files, storage.log, storage.store);

@@ -140,6 +140,7 @@ impl Group {
             timings: TIMINGS,
             ports: Vec::new(),
             http_server: None,
+            raft_runtime: None,
             monitored_interfaces: Vec::new(),
             address_host: None,
             key_fetcher: None,

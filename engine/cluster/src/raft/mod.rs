@@ -37,6 +37,14 @@
 //! Messages between members have our own types. The log's entries, the vote and the membership have openraft's, and are
 //! on users' disks, so `tests/format.rs` and the recorded releases check that their bytes stay the same.
 //!
+//! # One thread
+//!
+//! An entry passes through about ten tasks on each member, of which only one can work at a time. A runtime with several
+//! threads wakes an idle one for most of these steps, which costs more than the steps do. So openraft's tasks and the
+//! connections that carry its messages have a [runtime](runtime_builder) of their own, with one thread. Requests are
+//! decoded, checked and encrypted elsewhere, and no use of a key needs that thread. It also sends and answers the
+//! heartbeats, so it never waits for a sync, and another thread takes over while an entry is applied that may take long.
+//!
 //! # Checkpoints
 //!
 //! The state is kept in memory as persistent maps, whose clone shares the structure and costs nothing. A checkpoint is
@@ -139,6 +147,6 @@ pub use leadership::Leadership;
 pub use message::accepts;
 pub use node::Consensus;
 pub use rpc_client::{LinkFailure, RaftTransport};
-pub use settings::{Timings, TimingsError, check_timings};
+pub use settings::{Timings, TimingsError, check_timings, runtime_builder};
 pub use uncommitted::UncommittedObject;
 pub use voter_leases::promised_lease;

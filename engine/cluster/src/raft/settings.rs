@@ -63,6 +63,15 @@ pub fn check_timings(timings: Timings) -> Result<(), TimingsError> {
     Ok(())
 }
 
+/// The runtime for Raft and its connections. It has one thread: see the [module](super).
+pub fn runtime_builder() -> tokio::runtime::Builder {
+    // A runtime of the kind `current_thread` makes a system call for each task that another thread wakes, even while it
+    // is awake, and cannot pass its tasks on during long work.
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(1).thread_name("keyraft-raft").enable_all();
+    builder
+}
+
 pub(super) fn config(timings: Timings) -> Result<Config, ConsensusError> {
     let election_max = millis(timings.election_max);
     let config = Config {

@@ -230,7 +230,8 @@ impl SnapshotStore {
     pub(super) async fn install(&self, checkpoint: Arc<Checkpoint>) -> io::Result<()> {
         self.save(checkpoint.clone()).await?;
         if checkpoint.last > self.state.live().last {
-            self.state.publish(checkpoint, ChangeSet::everything(), None, false);
+            // This frees the whole of the earlier state.
+            blocking::in_place(|| self.state.publish(checkpoint, ChangeSet::everything(), None, false));
         }
         Ok(())
     }

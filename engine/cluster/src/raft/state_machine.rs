@@ -158,7 +158,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         let mut batch = Batch::new(&self.snapshot_store.state().live());
         while let Some(entry) = entries.next().await {
-            batch.apply(entry?, self.snapshot_store.state()).map_err(io::Error::other)?;
+            let entry = entry?;
+            // An entry of an operator may concern every object.
+            let is_short = is_routine(&entry.0);
+            let apply = || batch.apply(entry, self.snapshot_store.state());
+            let applied = if is_short { apply() } else { blocking::in_place(apply) };
+            applied.map_err(io::Error::other)?;
+            tokio::task::coop::consume_budget().await;
             if batch.is_full() {
                 let next = Batch::new(&batch.live);
                 self.publish(std::mem::replace(&mut batch, next)).await?;

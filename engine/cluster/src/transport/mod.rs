@@ -91,6 +91,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
+/// True if both ends of such a connection run on Raft's thread. Requests for leases share the channel of heartbeats.
+fn carries_raft(channel: Channel) -> bool {
+    matches!(channel, Channel::Bulk | Channel::Heartbeat)
+}
+
 /// A member's TLS identity. The key is wiped on drop and never printed.
 #[derive(Clone)]
 pub struct Identity {

@@ -4,7 +4,7 @@
 use super::connection::Connection;
 use super::dialer::{DialError, Dialer, LOOKUP_WAIT_MAX, no_connection_in_time};
 use super::peer_auth::PeerAuth;
-use super::{Directory, Identity, LinkError, NoContact, PeerCall, Peers, random};
+use super::{Directory, Identity, LinkError, NoContact, PeerCall, Peers, carries_raft, random};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use keyraft_core::domain::MemberId;
@@ -13,8 +13,9 @@ use keyraft_core::limits;
 use keyraft_protocol::{Channel, Hello, Request, Response};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, warn};
@@ -28,6 +29,8 @@ struct Inner {
     table: Mutex<Table>,
     /// Incremented whenever a member becomes absent.
     absences: watch::Sender<u64>,
+    /// The runtimes of Raft's connections and of the others. Without them, each runs where it was first needed.
+    runtimes: OnceLock<(Handle, Handle)>,
 }
 
 #[derive(Default)]
@@ -72,7 +75,16 @@ impl Links {
             directory,
             table: Mutex::default(),
             absences: watch::Sender::new(0),
+            runtimes: OnceLock::new(),
         }))
+    }
+
+    /// Lets the connections that carry Raft's messages run in that runtime, and all others in the current one.
+    pub fn with_raft_runtime(self, runtime: Option<Handle>) -> Self {
+        if let Some(runtime) = runtime {
+            self.0.runtimes.get_or_init(|| (runtime, Handle::current()));
+        }
+        self
     }
 
     /// Waits for the name server, so that a single call with a short deadline shows whether the member runs.
@@ -223,7 +235,12 @@ impl Inner {
         table.slots.insert((to, channel), Slot::Connecting { number, failures, attempt: attempt.clone() });
         drop(table);
         let inner = self.clone();
-        tokio::spawn(async move {
+        let runtime = match self.runtimes.get() {
+            Some((raft, _)) if carries_raft(channel) => raft.clone(),
+            Some((_, other)) => other.clone(),
+            None => Handle::current(),
+        };
+        runtime.spawn(async move {
             let connected = inner.connect(to, channel, &address).await;
             let connected = connected.map(Arc::new).map_err(|error| with_address(error, to, &address));
             let stored = inner.store_result(to, channel, number, connected);

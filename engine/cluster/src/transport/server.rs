@@ -12,6 +12,7 @@ pub(super) mod port; // what those two share
 mod slot_server; // serves applications on separate threads
 
 use std::io;
+use std::os::fd::AsFd;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,6 +30,7 @@ use keyraft_protocol::{ApiError, ApiResult, Channel, FailureKind, Hello, Request
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
+use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -49,7 +51,8 @@ use super::slot_socket::SlotSocket;
 use super::tcp_listeners::TcpListeners;
 use super::token_proof::{Side, TokenProofs};
 use super::unix::check_credentials;
-use super::{Caller, ConnectionId, Handler, Identity, handshake, tls};
+use super::{Caller, ConnectionId, Handler, Identity, carries_raft, handshake, tls};
+use crate::blocking::run_in;
 use crate::envelope::EnvelopeKeys;
 use crate::timer::next_tick;
 use capacity::accept_all;
@@ -60,7 +63,7 @@ static CONNECTIONS: AtomicU64 = AtomicU64::new(1);
 /// connections and waits for their tasks. If the identity is invalid ([`Identity::check`]), logs this and
 /// returns immediately.
 pub async fn serve_tcp(
-    TcpListeners { own, ports, http }: TcpListeners,
+    TcpListeners { own, ports, http, raft_runtime }: TcpListeners,
     identity: Identity,
     hello: Hello,
     handler: Arc<dyn Handler>,
@@ -77,7 +80,7 @@ pub async fn serve_tcp(
     };
     let caller_limits = CallerLimits::new(Ports::Network, open_files_limit());
     let server = Server::new(handler, hello, identity.envelope_keys, shutdown, caller_limits);
-    let server = Arc::new(Server { http, ..server });
+    let server = Arc::new(Server { http, raft_runtime, ..server });
     let other_ports = ports.into_iter().map(|port| port.serve(server.clone()));
     let other_ports = futures::future::join_all(other_ports);
     let own_port = accept_all(server.clone(), own, move |server, stream, origin, slot| {
@@ -112,6 +115,8 @@ struct Server {
     caller_limits: CallerLimits,
     #[new(default)]
     http: Option<http::ServeHttp>,
+    #[new(default)]
+    raft_runtime: Option<Handle>,
     #[new(default)]
     refusals: Refusals,
     /// The connections of the applications that have a thread.
@@ -170,10 +175,21 @@ impl Server {
                 let tls = Some(TlsSession::new(session.into()));
                 slot_server::serve(self, stream.into_std().and_then(|s| SlotSocket::new(s, tls)), peer).await
             }
-            Ok(Some((stream, _, peer))) => {
-                let (reader, writer) = tokio::io::split(stream);
-                let (reader, activity) = monitored_stream::monitor(reader);
-                self.serve_requests(reader, writer, Some(activity), peer).await
+            Ok(Some((mut stream, channel, peer))) => {
+                let is_for_raft = carries_raft(channel) && matches!(peer.caller, Caller::Member(_));
+                let runtime = self.raft_runtime.clone().filter(|_| is_for_raft);
+                let serving = async move {
+                    if is_for_raft {
+                        move_to_this_runtime(stream.get_mut().0)?;
+                    }
+                    let (reader, writer) = tokio::io::split(stream);
+                    let (reader, activity) = monitored_stream::monitor(reader);
+                    self.serve_requests(reader, writer, Some(activity), peer).await;
+                    io::Result::Ok(())
+                };
+                if let Ok(Err(error)) | Err(error) = run_in(runtime.as_ref(), serving.boxed()).await {
+                    debug!(%error, "a member's connection failed");
+                }
             }
             Ok(None) => {}
             Err(_) => debug!("a caller did not send its hello in time"),
@@ -467,6 +483,12 @@ impl Server {
         // Leaves time for the writer, which runs at the same time.
         sleep(limits::ACCEPT_PAUSE).await;
     }
+}
+
+/// Otherwise a thread of the runtime that has accepted the connection would still be woken for each message.
+fn move_to_this_runtime(stream: &mut TcpStream) -> io::Result<()> {
+    *stream = TcpStream::from_std(stream.as_fd().try_clone_to_owned()?.into())?;
+    Ok(())
 }
 
 /// Returns when the connection has to be closed for another one.

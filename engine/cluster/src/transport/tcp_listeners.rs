@@ -11,6 +11,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 /// Connections to a virtual address that wait to be accepted. After a takeover, all applications connect at once.
@@ -25,6 +26,8 @@ pub struct TcpListeners {
     pub ports: Vec<PortListener>,
     /// The protocol of the HTTP port.
     pub http: Option<ServeHttp>,
+    /// Serves the connections that carry Raft's messages.
+    pub raft_runtime: Option<Handle>,
 }
 
 /// The listeners with one port number: at its configured address, and at the virtual addresses.
@@ -51,7 +54,7 @@ impl From<TcpListener> for PortSockets {
 
 impl From<TcpListener> for TcpListeners {
     fn from(own: TcpListener) -> Self {
-        Self { own: own.into(), ports: Vec::new(), http: None }
+        Self { own: own.into(), ports: Vec::new(), http: None, raft_runtime: None }
     }
 }
 

@@ -15,12 +15,16 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{Interest, NoSubscriber};
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
-static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
-    let mut builder = Builder::new_multi_thread();
+static RUNTIME: LazyLock<Runtime> =
+    LazyLock::new(|| start(Builder::new_multi_thread().thread_name("keyraft").enable_all()));
+pub(super) static RAFT_RUNTIME: LazyLock<Runtime> =
+    LazyLock::new(|| start(&mut keyraft_engine::raft::runtime_builder()));
+
+fn start(builder: &mut Builder) -> Runtime {
     // The program may set its subscriber after these threads have started.
     builder.on_thread_start(apply_to_thread).on_thread_unpark(apply_to_thread);
-    builder.thread_name("keyraft").enable_all().build().expect("the operating system starts threads")
-});
+    builder.build().expect("the operating system starts threads")
+}
 
 /// A future without the types of what it waits for, which would burden the compiler in the caller's crate.
 pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -2,7 +2,7 @@
 
 use super::ensure::{SetupError, removed_before_start, storage_call};
 use super::local_member::LocalMember;
-use super::runtime::{BoxFuture, spawn_blocking};
+use super::runtime::{BoxFuture, RAFT_RUNTIME, spawn_blocking};
 use super::second_group::wait_for_reason_to_stop;
 use keyraft_client::clock::Clock;
 use keyraft_client::events::Event;
@@ -40,6 +40,7 @@ fn start_once(
 ) -> BoxFuture<Result<(Engine, DiskFull), SetupError>> {
     Box::pin(async move {
         let storage = storage_call(Storage::open, &config.dir).await?;
+        let config = MemberConfig { raft_runtime: Some(RAFT_RUNTIME.handle().clone()), ..config };
         Ok((
             Engine::start_after_check(config, formation, None, None, storage.log, storage.store).await?,
             storage.disk_full,

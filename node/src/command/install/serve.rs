@@ -76,9 +76,12 @@ fn serve_member(global: &Global, parent: u32, again: bool) -> Result<()> {
     serve::start_log(&config.log)?;
     serve::lock_memory();
     let runtime = runtime(true)?;
-    let result = runtime.block_on(serve::serve(&config, again));
+    let raft = keyraft_engine::raft::runtime_builder().build();
+    let raft = raft.map_err(|e| CommandError::io("starting threads", &e))?;
+    let result = runtime.block_on(serve::serve(&config, again, raft.handle().clone()));
     // A thread that waits for a hanging token, or the token's library, must not prevent the exit.
     process::kill_after(END_GRACE);
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    raft.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
 }
