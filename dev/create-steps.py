@@ -8,7 +8,7 @@ import sys
 from datetime import datetime
 from statistics import median
 
-STEPS = ("receive", "audit-request", "generate", "commit", "import", "finalize", "audit-result")
+STEPS = ("receive", "audit-request", "generate", "prepare", "commit", "finalize", "audit-result")
 
 lines = (re.match(r'(\S+)Z +TRACE keyraft::steps: step="(\S+)"', line) for line in sys.stdin)
 ends = [(line[2], datetime.fromisoformat(line[1])) for line in lines if line]

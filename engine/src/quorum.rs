@@ -11,7 +11,7 @@
 //! Without a quorum, all these waits would take their full time. So the patience counts from the loss of the primary,
 //! and not from the request. A program that starts during an outage then does not wait again at every step.
 
-use crate::context::{Context, calls, consensus_failure};
+use crate::context::{Context, SharedRuns, calls, consensus_failure};
 use crate::reconciler::Progress;
 use keyraft_core::domain::{LogIndex, ObjectId};
 use keyraft_core::events::Event;
@@ -22,7 +22,7 @@ use keyraft_state::{Object, Phase};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::watch;
 use tracing::info;
 
 /// How long a "not found" answer waits for the deletion to finish in a group with fencing: the longest lease,
@@ -47,27 +47,8 @@ pub(crate) struct Quorum {
     barriers: SharedBarriers,
 }
 
-/// Runs one read barrier at a time. Those who arrive meanwhile share the next one, because a barrier that has begun
-/// before their call may miss a change that was acknowledged in between.
-#[derive(Default)]
-struct SharedBarriers {
-    /// The result of a barrier that has not begun.
-    next: Mutex<Arc<OnceCell<ApiResult<LogIndex>>>>,
-    in_progress: tokio::sync::Mutex<()>,
-}
-
-impl SharedBarriers {
-    /// One caller runs its `barrier`, and the result wakes all others at once. If it is cancelled, another runs its own.
-    async fn pass(&self, barrier: impl Future<Output = ApiResult<LogIndex>>) -> ApiResult<LogIndex> {
-        let shared = self.next.lock().clone();
-        let run = async {
-            let _turn = self.in_progress.lock().await;
-            *self.next.lock() = Arc::default();
-            barrier.await
-        };
-        shared.get_or_init(|| run).await.clone()
-    }
-}
+/// A barrier that has begun before a call may miss a change that was acknowledged in between.
+type SharedBarriers = SharedRuns<(), ApiResult<LogIndex>>;
 
 /// Repeats a read barrier while the primary changes, for as long as there is time.
 async fn retry_barrier<F: Future<Output = ApiResult<LogIndex>>>(
@@ -177,7 +158,7 @@ impl Quorum {
             // With its lease the primary sends nothing, so sharing would only add a wait.
             match self.cx.consensus.current_leadership().is_me {
                 true => barrier.await,
-                false => self.barriers.pass(barrier).await,
+                false => self.barriers.join((), |_| barrier).await,
             }
         };
         let attempts = retry_barrier(attempt, || true);
@@ -344,7 +325,7 @@ mod tests {
                 sleep(Duration::from_millis(10)).await;
                 Ok(LogIndex(began))
             };
-            Some(timeout(Duration::from_millis(patience), barriers.pass(barrier)).await.ok()?.ok()?.0)
+            Some(timeout(Duration::from_millis(patience), barriers.join((), |_| barrier)).await.ok()?.ok()?.0)
         };
         futures::future::join_all(callers.map(call)).await
     }

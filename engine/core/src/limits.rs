@@ -282,6 +282,10 @@ pub const MEMBER_HEARTBEAT: Duration = Duration::from_millis(300);
 pub const MEMBER_DEAD: Duration = Duration::from_millis(900);
 /// Objects that one task of the token's worker threads imports.
 pub const IMPORT_BATCH: usize = 64;
+/// How long the primary waits for the members to import a new key before its entry. After that, the creation takes two.
+pub const PREPARATION: Duration = Duration::from_millis(300);
+/// Objects that a member holds before their entries are applied.
+pub const PREPARED_OBJECTS_MAX: usize = 256;
 /// Objects that the reconciler adds to the index under one lock.
 pub const INDEX_BATCH: usize = 256;
 /// How long an operation that names a member waits for a token that was just opened. Shorter than any

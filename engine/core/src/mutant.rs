@@ -47,6 +47,10 @@ mutants! {
     FinalizeBeforeAllHaveKey = "finalize-before-all-have-key";
     /// A creation is acknowledged once it is in the log: a token may refuse the key, and searches miss it.
     AcknowledgeBeforeFinalize = "acknowledge-before-finalize";
+    /// A creation counts members that have not answered its preparation: they may be unable to use the key.
+    CountUnpreparedMember = "count-unprepared-member";
+    /// A prepared creation is acknowledged once a quorum has its entry: a member in sync may lack it after a crash.
+    AcknowledgeBeforeAllStore = "acknowledge-before-all-store";
     /// Objects that are not in the state are destroyed before the group has confirmed that state.
     DestroyOnUnconfirmedState = "destroy-on-unconfirmed-state";
     /// A deletion is reported as done while the token still holds the key.

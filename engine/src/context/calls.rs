@@ -52,6 +52,8 @@ calls! {
     health_report() -> MemberHealthReport: Ask::HealthReport, Got::HealthReport(report) => *report;
     operations(client: Option<String>, last: u32) -> Vec<Operation>:
         Ask::Operations { client, last }, Got::Operations(rows) => rows;
+    prepare(envelopes: Vec<(keyraft_core::domain::ContentKey, keyraft_core::domain::Envelope)>) -> Vec<ObjectId>:
+        Ask::Prepare(envelopes), Got::Prepared(held) => held;
     read_index() -> LogIndex: Ask::ReadIndex, Got::ReadIndex(index) => index;
     resolve_local_changes() -> Vec<String>: Ask::ResolveLocalChanges, Got::LocalChangesResolved(left) => left;
     roster() -> Roster: Ask::Roster, Got::Roster(roster) => roster;

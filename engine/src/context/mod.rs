@@ -10,6 +10,7 @@
 pub(crate) mod calls; // requests to other members, with the types of their answers
 pub(crate) mod failpoints; // stops this process between two steps, for tests
 mod failures; // errors for the caller
+mod shared_runs; // work that concurrent callers share
 mod tasks; // background tasks
 #[cfg(test)]
 mod tests; // a context for the tests of a single feature
@@ -20,6 +21,7 @@ pub(crate) use failures::{
     consensus_failure, internal, link_failure, quoted_label, rejection_failure, token_failure, truncated,
     unexpected, unexpected_answer,
 };
+pub(crate) use shared_runs::SharedRuns;
 pub(crate) use tasks::Tasks;
 
 use std::pin::Pin;

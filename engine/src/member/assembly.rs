@@ -43,6 +43,8 @@ use tokio::sync::mpsc;
 
 /// Full comparisons that wait for a member's reconciler.
 const COMPARISONS_MAX: usize = 8;
+/// Requests to prepare objects that wait for it. A primary sends one at a time, unless it has stopped waiting.
+const PREPARATIONS_MAX: usize = 4;
 
 /// What a member has opened and checked before it runs.
 pub(super) struct Parts {
@@ -80,6 +82,7 @@ pub(super) fn assemble(
     } = parts;
     let index = Arc::new(ObjectIndex::default());
     let (comparisons, comparison_requests) = mpsc::channel(COMPARISONS_MAX);
+    let (preparations, preparation_requests) = mpsc::channel(PREPARATIONS_MAX);
     let node_health =
         NodeHealth::new(config.dir.clone(), config.monitored_interfaces.clone(), cx.clock.now());
     let shared_socket = (!config.socket_users.is_empty()).then(|| config.socket.clone());
@@ -101,8 +104,14 @@ pub(super) fn assemble(
     let processes = feature!(Processes, cx, discovery, identity.roster);
     let audit = AuditLog::new(&cx, &index, &quorum, Some((keyring.clone(), token.clone())), &config.dir);
     let quotas = feature!(Quotas, cx, quorum);
-    let primary =
-        Arc::new(Primary::new(cx.clone(), progress.clone(), quorum.clone(), audit.clone(), node_health));
+    let primary = Arc::new(Primary::new(
+        cx.clone(),
+        progress.clone(),
+        quorum.clone(),
+        audit.clone(),
+        preparations,
+        node_health,
+    ));
     let serving = Arc::new(Serving::new(
         cx.clone(),
         progress.clone(),
@@ -201,6 +210,7 @@ pub(super) fn assemble(
         progress: progress.clone(),
         confirmed: quorum.confirmation(),
         comparisons: comparison_requests,
+        preparations: preparation_requests,
         metrics: operation_log.metrics().clone(),
         reporter: primary.clone(),
         clock: cx.clock,

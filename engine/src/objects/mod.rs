@@ -17,10 +17,11 @@
 //!
 //! 1. The primary's token generates the key as a session object, wraps it, unwraps it once as a test, and destroys
 //!    both. The primary commits the envelope. The object now exists in the state, but nobody can see it.
-//! 2. The reconciler of each member imports it, on the primary too. So every token gets its keys from the log, and a
+//! 2. The reconciler of each member imports it, on the primary too. So every token gets its keys from their envelopes, and a
 //!    creation that fails leaves nothing behind.
 //! 3. When all members in sync have reported the import, the primary commits `Finalize`, which makes the object
-//!    visible, and answers.
+//!    visible, and answers. Members with session objects import the key before the envelope is committed. If all in sync
+//!    have done so, the first entry makes the object visible, and there is no second.
 //! 4. A change of attributes proposes the next version of the envelope. The entry takes effect only if no other change
 //!    of the object was committed first. Otherwise the primary reads the object again.
 //! 5. A deletion makes the object invisible at once, and is answered when the tokens have destroyed it. Ids are never

@@ -350,7 +350,7 @@ impl Names {
         condition: &Condition,
         permit: &Permit<'_>,
         context: &RequestContext,
-        creation: ApiResult<Command>,
+        creation: impl Future<Output = ApiResult<Command>>,
         until: Instant,
     ) -> ApiResult<CommandResult> {
         let (turn, term) = self.cx.run_until(until, Box::pin(self.lock())).await?;
@@ -358,7 +358,7 @@ impl Names {
             return Ok(CommandResult::Request(state));
         }
         let Some((object, phase)) = self.find_obstacle(condition, permit) else {
-            return self.propose_in(term, creation?).await;
+            return self.propose_in(term, creation.await?).await;
         };
         drop(turn);
         // The caller will search for it.

@@ -33,7 +33,19 @@ pub fn decide(state: &State, reports: &MemberReports, now: Instant) -> Vec<Comma
     if !finalizations.is_empty() {
         commands.push(Command::Finalize { finalizations });
     }
+    let abandoned = abandoned_ids(state, reports);
+    if !abandoned.is_empty() {
+        commands.push(Command::ReleaseIds(abandoned));
+    }
     commands
+}
+
+/// The ids of objects that members have prepared in vain, for this primary or an earlier one.
+fn abandoned_ids(state: &State, reports: &MemberReports) -> Vec<ObjectId> {
+    let rows = reports.latest.values().flat_map(|report| &report.objects);
+    let abandoned = rows.filter(|(id, status)| **status == ObjectStatus::Prepared && state.may_create(**id));
+    let ids: BTreeSet<ObjectId> = abandoned.map(|(id, _)| *id).collect();
+    ids.into_iter().take(limits::PREPARED_OBJECTS_MAX).collect()
 }
 
 fn sync_state_change(
@@ -85,13 +97,16 @@ fn leave_reason(state: &State, reports: &MemberReports, now: Instant, id: Member
     }
     // It sends reports, but an object has been waiting for it longer than an import may take.
     let is_overdue = |since: &Instant| now.saturating_duration_since(*since) >= reports.timeouts.write;
+    if reports.unstored.get(&id).is_some_and(|(_, since)| is_overdue(since)) {
+        return Some(LeaveReason::Unreachable);
+    }
     let overdue = reports.waiting.iter().filter(|(_, since)| is_overdue(since));
     let objects = overdue.flat_map(|(request, _)| state.objects_of(*request));
     objects.filter(|(_, row)| needs_object(row, id)).find_map(|(object, _)| {
         match report.and_then(|report| report.objects.get(&object)) {
             Some(ObjectStatus::Failing(reason)) => Some(LeaveReason::TokenFailed(truncated(reason))),
+            None | Some(ObjectStatus::Prepared) => Some(LeaveReason::Unreachable),
             Some(_) => None,
-            None => Some(LeaveReason::Unreachable),
         }
     })
 }

@@ -46,6 +46,8 @@ pub struct MemberReports {
     pub latest: BTreeMap<MemberId, LastReport>,
     /// Since when each pending request has been waiting here, not counting the pauses of this process.
     pub waiting: BTreeMap<RequestId, Instant>,
+    /// The members whose disks lack the entry of a finalized creation: that entry, and since when, counted the same way.
+    pub unstored: BTreeMap<MemberId, (LogIndex, Instant)>,
     /// Since when this member has been the primary: silence before that does not count.
     pub since: Option<Instant>,
     /// The end of the last pause of this process: silence before that does not count either.
@@ -87,6 +89,15 @@ impl MemberReports {
         self.absent = absent;
     }
 
+    /// Records which members lack the `awaited` entry. `stored` has the last entry of each member that changes wait for.
+    pub fn set_stored(&mut self, stored: &[(MemberId, LogIndex)], awaited: LogIndex, now: Instant) {
+        let lacking = |&(member, last): &(MemberId, LogIndex)| {
+            let earlier = self.unstored.get(&member).copied().filter(|(entry, _)| last < *entry);
+            Some((member, earlier.or((last < awaited).then_some((awaited, now)))?))
+        };
+        self.unstored = stored.iter().filter_map(lacking).collect();
+    }
+
     /// Records which requests are pending and since when, and removes what is outdated. Called before each
     /// decision.
     pub fn update(&mut self, state: &State, now: Instant) {
@@ -96,6 +107,7 @@ impl MemberReports {
         if pause >= limits::MEMBER_HEARTBEAT {
             self.resumed = Some(now);
             self.waiting.values_mut().for_each(|since| *since += pause);
+            self.unstored.values_mut().for_each(|(_, since)| *since += pause);
         }
         let pending: BTreeSet<RequestId> = state.pending().collect();
         self.waiting.retain(|request, _| pending.contains(request));

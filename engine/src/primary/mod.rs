@@ -14,10 +14,19 @@
 //! member has imported everything up to the first, and from then on the member serves. With a single entry, it could
 //! miss the keys that are created in between.
 //!
-//! **A create takes two rounds of Raft.** If the application got its answer after the first round, a new primary could
-//! still abort the creation, and a member that loses its quorum could not use the key. Importing the key everywhere
-//! before the first round would avoid that. But the import would need its own round of messages, and the answer would
-//! not show that every in-sync member has the key on disk.
+//! # A creation with one entry
+//!
+//! If all members that changes wait for keep their keys as session objects, the primary first sends them the envelopes,
+//! and they import the keys (`preparation`). That takes one exchange of messages, and no disk. The entry then names these
+//! members, and is finalized when it is applied, by the same check as a `Finalize`. If a member refuses or is slow, or the
+//! set has changed in between, the creation stays pending and takes its second entry.
+//!
+//! The answer also waits until each of these members has the entry on disk, so that any of them can continue the group
+//! alone with every acknowledged key. The entry is on its way to all of them anyway.
+//!
+//! Importing while the entry is written would save a step, but then the entry cannot say who has the key. Either the key
+//! would be visible before a token has refused it, or a new primary could abort an acknowledged creation. A deletion
+//! always takes two entries, because no token may destroy a key before the first is committed.
 //!
 //! # Concurrent changes
 //!
@@ -27,8 +36,8 @@
 //! - **Group commit.** A proposal waits up to 2 ms for the commit of the previous proposals, and up to 1 ms for keys
 //!   that are being generated. All waiting proposals then share their syncs and Raft requests. So the second entry of
 //!   one create (`Finalize`) is sent together with the first entry of the next (`CreateObjects`). A single caller never
-//!   waits. The wait ends when the last proposer has its result. A write of a value has no second entry, so its commit
-//!   already ends the wait.
+//!   waits. The wait ends when the last proposer has its result. A write of a value and a prepared creation have no second
+//!   entry, so their commit already ends the wait. Concurrent creations also share the messages of their preparation.
 //! - **Fewer messages.** After a creation, the leader delays its notice of the commit by 1 ms, so that the notice can
 //!   be sent with the next entries. A member sends its report of an import at once only if the primary may be waiting
 //!   for that report.
@@ -77,6 +86,7 @@ mod lease; // the rules for leases (pure)
 mod member_reports; // what the primary knows about the members
 mod membership; // removes members, and adapts the voters and the feature level
 mod node_health; // this member's fitness to lead
+mod preparation; // lets the members import new keys before their entries
 mod reporting; // sends and receives reports
 
 pub(crate) use lease::Lease;
@@ -84,6 +94,7 @@ pub(crate) use node_health::NodeHealth;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use keyraft_core::clock::BootTime;
@@ -94,15 +105,14 @@ use keyraft_core::mutant::{self, Mutant};
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, Report};
 use keyraft_state::{Command, CommandResult, RequestContext, RequestState};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tracing::{debug, error, info};
 
 use crate::audit::AuditLog;
 use crate::context::{Context, Tasks, failpoints, ticks, unexpected};
 use crate::leadership::{CandidateTable, LeaderHistory};
 use crate::quorum::Quorum;
-use crate::reconciler::Progress;
-use crate::telemetry::step_ended;
+use crate::reconciler::{Preparation, Progress};
 use member_reports::MemberReports;
 
 /// What a member needs while it is the primary, and to select the next one.
@@ -112,6 +122,13 @@ pub(crate) struct Primary {
     progress: Arc<Progress>,
     quorum: Arc<Quorum>,
     audit: Arc<AuditLog>,
+    /// Reaches this member's reconciler.
+    preparations: mpsc::Sender<Preparation>,
+    #[new(default)]
+    shared_preparations: preparation::SharedPreparations,
+    /// The last entry of a finalized creation that members must have on disk.
+    #[new(default)]
+    awaited_entry: AtomicU64,
     #[new(default)]
     reports: Mutex<MemberReports>,
     /// The members' reports about their fitness to lead.
@@ -187,6 +204,10 @@ impl Primary {
 
     /// Waits until a request is neither being created nor being deleted.
     pub async fn wait_finished(&self, id: RequestId, mut state: RequestState) -> ApiResult<RequestState> {
+        if let RequestState::Created(ids) = &state {
+            self.wait_until_stored(ids).await?;
+            return Ok(state);
+        }
         self.wake();
         if let RequestState::Creating(ids) = &state
             && mutant::is_on(Mutant::AcknowledgeBeforeFinalize)
@@ -208,10 +229,7 @@ impl Primary {
             }
             state
         });
-        result.await.map_err(|_| {
-            let text = "the members did not finish the change in time. It may still happen";
-            ApiError::new(FailureKind::Deadline, text)
-        })
+        result.await.map_err(|_| unfinished_change())
     }
 
     /// There may be a request to finalize.
@@ -243,6 +261,10 @@ impl Primary {
     }
 }
 
+fn unfinished_change() -> ApiError {
+    ApiError::new(FailureKind::Deadline, "the members did not finish the change in time. It may still happen")
+}
+
 // Finalizes pending requests, and updates the in-sync set.
 
 /// The event to log when a command of these tasks is applied.
@@ -269,6 +291,8 @@ impl Primary {
         loop {
             let now = self.cx.clock.now();
             let voters = (!self.cx.consensus.is_change_unfinished()).then(|| self.cx.consensus.voters());
+            let awaited = LogIndex(self.awaited_entry.load(Ordering::Relaxed));
+            let stored = self.cx.consensus.stored_indexes();
             let commands = self.cx.state.read(|state| {
                 let mut reports = self.reports.lock();
                 if let Some(voters) = voters {
@@ -285,6 +309,7 @@ impl Primary {
                     reports.since = Some(now);
                 }
                 reports.update(state, now);
+                reports.set_stored(&stored, awaited, now);
                 in_sync_set::decide(state, &reports, now)
             });
             if commands.is_empty() {
@@ -297,7 +322,6 @@ impl Primary {
                 let conflict = member_in_conflict(&command);
                 let finalizes = matches!(command, Command::Finalize { .. });
                 if finalizes {
-                    step_ended("import");
                     failpoints::point("finalize.before").await;
                 }
                 let proposed = self.cx.consensus.propose_in(term, command).await;

@@ -44,7 +44,7 @@ pub(super) struct Scope {
     pub all: bool,
     pub objects: BTreeSet<ObjectId>,
     /// Objects that stay in the index and the token although they are not in the state yet.
-    pub uncommitted: BTreeSet<ObjectId>,
+    pub prepared: BTreeSet<ObjectId>,
 }
 
 pub(super) struct Differences {
@@ -77,7 +77,7 @@ impl Replica {
                     .filter(|id| state.object(*id).is_none());
                 compared = state.objects().map(|(id, _)| id).chain(strays).chain(compared).collect();
             }
-            compared.retain(|id| !scope.uncommitted.contains(id) || state.object(*id).is_some());
+            compared.retain(|id| !scope.prepared.contains(id) || state.object(*id).is_some());
             let locked_in = |id| {
                 let generation = state.lock().first.and_then(|_| state.object(id))?.content.generation;
                 state.locked_smk(generation).map(|_| generation)

@@ -15,10 +15,9 @@
 //!
 //! # What keeps it fast
 //!
-//! - **Imports before the commit.** A member whose keys are session objects imports a new key while its entry is
-//!   written. A follower reports the import as soon as the entry is on its disk. If the entry is rejected or replaced,
-//!   the key is destroyed. This is safe because an object id is proposed only once, and no object is used before it is
-//!   finalized. A member whose keys are token objects imports after the commit.
+//! - **Imports before the entry.** A member whose keys are session objects imports a new key when the primary asks it to,
+//!   so that one entry can create and finalize the key (`prepared`). A member whose keys are token objects imports after
+//!   the commit.
 //! - **Imports after a restart are deferred.** A restart destroys all session objects. If the member was in sync
 //!   before, and has the same token, it only makes a list of the keys that it had, and is then in sync again. It
 //!   imports each listed key at the key's first use, or in the background. If the token then refuses the key, other
@@ -39,6 +38,7 @@ mod compare; // updates the index of objects, and plans the steps
 mod import_progress; // the progress, for `status`, `synchronize` and the primary
 mod object_index; // an index of all objects
 mod plan; // compares the state with the token (pure)
+mod prepared; // objects that are imported before their entries
 pub(crate) mod ring_index; // the versions and settings of key rings (pure)
 mod sorted_list; // a compact sorted set (pure)
 mod task; // the loop
@@ -51,6 +51,7 @@ pub(crate) use compare::open_stored;
 pub use import_progress::{Progress, ReconcileFailure};
 pub use object_index::ObjectIndex;
 pub use plan::held_before_restart;
+pub use prepared::Preparation;
 pub use task::{Reconciler, Reporter};
 pub use token_monitor::watch_token;
 pub use word_index::is_found_by;

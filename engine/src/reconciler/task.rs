@@ -4,18 +4,15 @@
 use super::compare::{Differences, NotIndexed, Replica, Scope, StoredKeys};
 use super::import_progress::{Progress, ReconcileFailure, comparison, retry_pause};
 use super::plan::{Step, held_before_restart, may_lack_keys};
+use super::prepared::{Preparation, Prepared};
 use crate::blocking::spawn_blocking;
-use crate::raft::UncommittedObject;
 use crate::telemetry::{LogThrottle, Metrics};
 use crate::timer::ticks;
 use keyraft_core::clock::MemberClock;
-use keyraft_core::domain::{
-    ContentKey, EnvelopeContent, LogIndex, ObjectId, PartialKeys, Residency, UnsupportedReason,
-};
+use keyraft_core::domain::{ContentKey, EnvelopeContent, LogIndex, ObjectId, PartialKeys, UnsupportedReason};
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
-use keyraft_custody::envelope;
 use keyraft_protocol::{Comparison, ObjectReport, ObjectStatus, Report};
 use keyraft_state::{Phase, State};
 use keyraft_token::{TokenError, TokenErrorCause};
@@ -48,6 +45,8 @@ pub struct Reconciler {
     pub confirmed: watch::Receiver<bool>,
     /// Requests to compare everything and to return the result.
     pub comparisons: mpsc::Receiver<oneshot::Sender<Comparison>>,
+    /// Requests to import objects before their entries.
+    pub preparations: mpsc::Receiver<Preparation>,
     /// Counts the imports.
     pub metrics: Arc<Metrics>,
     /// Sends reports.
@@ -55,7 +54,7 @@ pub struct Reconciler {
     pub clock: MemberClock,
 }
 
-type ImportResult = (ObjectId, Result<(), TokenError>);
+pub(super) type ImportResult = (ObjectId, Result<(), TokenError>);
 
 /// What one round leaves for the next.
 #[derive(Default)]
@@ -70,6 +69,7 @@ struct Backlog {
     unconfirmed: BTreeSet<ObjectId>,
     /// The objects that failed in this round.
     failed: BTreeSet<ObjectId>,
+    prepared: Prepared,
 }
 
 impl Reconciler {
@@ -82,10 +82,6 @@ impl Reconciler {
             clock: self.clock,
             warnings: LogThrottle::default(),
         }));
-        // Other imports write to the token, or are only a test. Their time is not that of the commit.
-        if token.profile().residency == Residency::Session {
-            state.track_uncommitted();
-        }
         let (mut backlog, mut reported) = (Backlog::default(), None);
         let last_non_routine = state.last_non_routine();
         let mut tick = ticks(limits::MEMBER_HEARTBEAT);
@@ -107,18 +103,26 @@ impl Reconciler {
             if !backlog.listed.is_empty() {
                 self.import_listed(&mut backlog).await;
             }
-            tokio::select! {
-                () = state.changed() => {}
-                Ok(()) = new_generations.changed() => {}
-                _ = tick.tick() => {}
-                () = std::future::ready(()), if !backlog.listed.is_empty() => {}
-                Some(sender) = self.comparisons.recv() => {
-                    backlog.scope.all = true;
-                    backlog.reconcile_failures.clear();
-                    requester = Some(sender);
+            loop {
+                tokio::select! {
+                    // It changes nothing that a round would compare or report.
+                    Some(request) = self.preparations.recv() => {
+                        self.prepare(request, &mut backlog.prepared).await;
+                        continue;
+                    }
+                    () = state.changed() => {}
+                    Ok(()) = new_generations.changed() => {}
+                    _ = tick.tick() => {}
+                    () = std::future::ready(()), if !backlog.listed.is_empty() => {}
+                    Some(sender) = self.comparisons.recv() => {
+                        backlog.scope.all = true;
+                        backlog.reconcile_failures.clear();
+                        requester = Some(sender);
+                    }
+                    Ok(()) = self.confirmed.changed() => backlog.scope.objects.append(&mut backlog.unconfirmed),
+                    () = stop.cancelled() => {}
                 }
-                Ok(()) = self.confirmed.changed() => backlog.scope.objects.append(&mut backlog.unconfirmed),
-                () = stop.cancelled() => {}
+                break;
             }
         }
     }
@@ -139,9 +143,9 @@ impl Reconciler {
         // Changes after this index belong to the next round, even if the state that is read below already
         // contains them.
         let (dirty, scanned) = self.replica.state.take_changes();
-        let mut uncommitted = self.replica.state.take_uncommitted();
         let mut scope = std::mem::take(&mut backlog.scope);
-        scope.uncommitted = uncommitted.iter().map(|object| object.content.object).collect();
+        scope.objects.extend(self.replica.state.read(|state| backlog.prepared.take_decided(state)));
+        scope.prepared = backlog.prepared.ids();
         scope.all |= dirty.all;
         scope.objects.extend(dirty.objects);
         let now = self.clock.now();
@@ -173,7 +177,6 @@ impl Reconciler {
                 NotIndexed::Unreadable(reason) => self.record_failure(backlog, object, reason, false),
             }
         }
-        self.import_uncommitted(&mut uncommitted).await;
         let failed = std::mem::take(&mut backlog.failed);
         backlog.reconcile_failures.retain(|id, _| failed.contains(id) || !differences.compared.contains(id));
         if allows_refusals {
@@ -184,7 +187,7 @@ impl Reconciler {
             let is_needed = |id| state.object(id).is_some_and(|row| row.is_held_by(me));
             self.progress.retain_unsupported(&differences.compared, is_needed);
             let mut pending = self.pending(state, &backlog.reconcile_failures);
-            pending.extend(uncommitted.iter().filter_map(|object| self.report_uncommitted(state, object)));
+            pending.extend(backlog.prepared.overdue(state, now));
             (pending, may_lack_keys(state, me))
         });
         let is_complete = backlog.scope.objects.is_empty()
@@ -206,38 +209,6 @@ impl Reconciler {
             backlog.reconcile_failures.remove_entry(id)
         };
         self.progress.allow_refusals(failed.iter().filter_map(take).collect());
-    }
-
-    /// Imports and indexes new objects while their entries are being committed. Failures are ignored: the import is repeated
-    /// after the commit, and reported then.
-    async fn import_uncommitted(&self, objects: &mut [UncommittedObject]) {
-        let Replica { group, state, keys, index, .. } = &*self.replica;
-        let open = |object: &mut UncommittedObject| {
-            let (name, envelope) = (object.content, object.envelope.take()?);
-            let is_new = state.read(|state| state.object(name.object).is_none());
-            let key = keys.get(name.generation).filter(|_| is_new && self.replica.can_import(name))?;
-            Some((name, envelope::open(&key, *group, name, &envelope).ok()?))
-        };
-        let opened: Vec<_> = objects.iter_mut().filter_map(open).collect();
-        let resident: Vec<_> =
-            opened.iter().filter(|(_, content)| content.record.class.is_resident()).cloned().collect();
-        let enter =
-            || opened.iter().for_each(|(name, content)| index.enter(name.object, name.version, content));
-        // The token's thread begins first.
-        let (results, ()) = tokio::join!(biased; self.import_opened(resident), async { enter() });
-        results.iter().filter(|(_, result)| result.is_ok()).for_each(|_| self.metrics.imported(true));
-    }
-
-    /// An object counts as held only once its entry is on disk, so that a member whose disk hangs leaves the in-sync set.
-    fn report_uncommitted(&self, state: &State, object: &UncommittedObject) -> Option<ObjectReport> {
-        let ContentKey { object: id, version, .. } = object.content;
-        let entry = object.stored_in.and_then(|_| self.replica.index.entry(id))?;
-        let is_held = !entry.class.is_resident() || self.replica.token.imported_version(id) == Some(version);
-        (is_held && state.object(id).is_none()).then_some(ObjectReport {
-            object: id,
-            version,
-            status: ObjectStatus::Held,
-        })
     }
 
     async fn compare(&self, scope: Scope) -> Differences {
@@ -381,7 +352,10 @@ impl Reconciler {
         opened
     }
 
-    async fn import_opened(&self, opened: Vec<(ContentKey, EnvelopeContent)>) -> Vec<ImportResult> {
+    pub(super) async fn import_opened(
+        &self,
+        opened: Vec<(ContentKey, EnvelopeContent)>,
+    ) -> Vec<ImportResult> {
         if opened.is_empty() {
             return Vec::new();
         }

@@ -138,6 +138,9 @@ impl Dispatcher {
             MemberRequest::CountUses(counts) => {
                 self.objects.count_uses(counts).boxed().await.map(|()| MemberAnswer::Acknowledged)?
             }
+            MemberRequest::Prepare(envelopes) => {
+                MemberAnswer::Prepared(self.primary.prepare_here(envelopes).await)
+            }
             MemberRequest::Roster => MemberAnswer::Roster(self.cx.roster()),
             MemberRequest::HealthReport => {
                 MemberAnswer::HealthReport(Box::new(self.diagnostics.full_health_report()))

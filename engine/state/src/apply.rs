@@ -102,6 +102,7 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
             state.member(member).ok_or(Rejection::NoSuchMember(member))?;
             state.object_ids.reserve(member, count)
         }
+        Command::ReleaseIds(ids) => Ok(state.object_ids.release(ids)),
         Command::ChangeObjects { request, author, change } => {
             let author = state.author_with_role(author, ClientRole::Officer)?;
             ObjectWriter { state, request: &request, author: &author }.apply(change)

@@ -54,7 +54,7 @@ pub use command::rejection::Rejection;
 pub use command::requests::RequestTable;
 pub use command::{
     Author, Authority, Authorship, Bootstrap, Command, CommandResult, DeletionKind, Finalization,
-    FinalizationResult, NewObject, ObjectChange, Refusal, RequestContext, RequestState,
+    FinalizationResult, Holders, NewObject, ObjectChange, Refusal, RequestContext, RequestState,
 };
 pub use history::{EntryDigest, History, Relation};
 pub use members::Fence;

@@ -307,6 +307,12 @@ pub fn commands() -> Vec<Command> {
     let of_objects = [
         ObjectChange::Create { objects: objects.clone(), protected: true },
         ObjectChange::CreateRecorded { objects: objects.clone(), protected: true },
+        ObjectChange::CreatePrepared {
+            objects: objects.clone(),
+            protected: true,
+            is_recorded: true,
+            holders: keyraft_state::Holders { members: [crate::samples::MEMBER].into(), since: LogIndex(9) },
+        },
         ObjectChange::Replace(objects[0].clone()),
         ObjectChange::Restrict { object: objects[0].clone(), locks: true },
         ObjectChange::RestrictProtected { object: objects[0].clone(), locks: true },

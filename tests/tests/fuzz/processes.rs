@@ -1,7 +1,7 @@
 //! Samples of the messages about the processes and addresses of members.
 
 use crate::samples::MEMBER;
-use keyraft_core::domain::{LogIndex, ObjectId, PartitionId};
+use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId, PartitionId, Version};
 use keyraft_protocol::{
     Answer, ClientRequest, FailedLookup, MemberAnswer, MemberProcess, MemberRequest, OwnList, OwnListRequest,
     ProcessReport, ProcessRequest, ProcessVerdict, Request, Response,
@@ -11,7 +11,7 @@ fn process() -> MemberProcess {
     MemberProcess { id: 7, address: "a:1".into(), machine_address: Some("b:1".into()), is_copy: false }
 }
 
-pub fn requests() -> [Request; 14] {
+pub fn requests() -> [Request; 15] {
     [
         Request::Process(ProcessRequest::Call(process(), MemberRequest::ReadIndex)),
         Request::Process(ProcessRequest::Identify),
@@ -21,6 +21,10 @@ pub fn requests() -> [Request; 14] {
         Request::Client(ClientRequest::RemoveMember(MEMBER).with_new_id(LogIndex(7), 7)),
         Request::Client(ClientRequest::AwaitFinality(LogIndex(7))),
         Request::Member(MemberRequest::StoreApplied(LogIndex(7))),
+        Request::Member(MemberRequest::Prepare(vec![(
+            ContentKey { object: ObjectId(7), version: Version(1), generation: crate::samples::GENERATION },
+            Envelope { nonce: [1; 12], sealed: vec![2; 40] },
+        )])),
         Request::Member(MemberRequest::CountUses(keyraft_core::domain::UseCounts {
             generations: [(crate::samples::GENERATION, 7)].into(),
             versions: [(crate::samples::OBJECT, 7)].into(),

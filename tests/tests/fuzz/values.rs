@@ -180,11 +180,12 @@ pub fn object_changes(object: NewObject) -> Vec<ObjectChange> {
         .concat()
 }
 
-pub fn commands() -> [Command; 3] {
+pub fn commands() -> [Command; 4] {
     [
         Command::RenewLease(Author::operator(PartitionId::DEFAULT), LEASE),
         Command::ExpireLeases(UnixMillis(9), vec![(LEASE, LogIndex(9))]),
         Command::DropEarlierContents(PartitionId::DEFAULT),
+        Command::ReleaseIds(vec![crate::samples::OBJECT]),
     ]
 }
 

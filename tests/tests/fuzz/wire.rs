@@ -511,6 +511,7 @@ pub fn responses() -> Vec<Response> {
             is_successor: true,
         })),
         Response::Member(MemberAnswer::Rotation(RotationAnswer::Resealed(sealed()))),
+        Response::Member(MemberAnswer::Prepared(vec![OBJECT])),
         Response::Member(MemberAnswer::Failures(vec![(OBJECT, "full".into(), 3)])),
         Response::Member(MemberAnswer::HealthReport(Box::new(health_report()))),
         Response::Member(MemberAnswer::HealthReport(Box::new(crate::standing::health_report_with_callers()))),

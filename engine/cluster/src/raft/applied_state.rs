@@ -7,13 +7,10 @@ use std::time::Duration;
 
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId, RequestId};
 use keyraft_core::limits::DIRTY_MAX;
-use keyraft_state::raft::LogId;
 use keyraft_state::store::{Checkpoint, Store};
-use keyraft_state::{DataChange, NewObject, RequestState, State};
+use keyraft_state::{DataChange, RequestState, State};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
-
-use super::uncommitted::{Uncommitted, UncommittedObject};
 
 /// How long written data objects are collected for the reconciler, unless a request needs the index of objects.
 const VALUE_RECONCILE_DELAY: Duration = Duration::from_millis(100);
@@ -75,46 +72,6 @@ struct PendingChanges {
     complete_up_to: LogIndex,
     /// The last index that changed an object.
     objects_changed: LogIndex,
-    /// None unless the reconciler wants them.
-    uncommitted: Option<Uncommitted>,
-    /// True if they have changed since they were taken.
-    has_new_uncommitted: bool,
-}
-
-/// Objects that were announced to the reconciler. Dropping this withdraws those whose entry is neither stored nor applied.
-pub(super) struct Announcement<'a> {
-    state: &'a AppliedState,
-    /// With their entry, if it is known.
-    objects: Vec<(ObjectId, Option<LogId>)>,
-}
-
-impl Announcement<'_> {
-    /// The entries are on this member's disk.
-    pub(super) fn set_stored(mut self) {
-        let mut changes = self.state.changes.lock();
-        let PendingChanges { uncommitted: Some(uncommitted), dirty, has_new_uncommitted, .. } = &mut *changes
-        else {
-            return;
-        };
-        for (id, entry) in self.objects.drain(..) {
-            uncommitted.set_stored(id, entry);
-            *has_new_uncommitted = true;
-            self.state.changes_added.notify_one();
-        }
-        // The entries may have been applied or replaced in the meantime.
-        uncommitted.remove_decided(self.state.live().last, &mut dirty.objects);
-    }
-}
-
-impl Drop for Announcement<'_> {
-    fn drop(&mut self) {
-        let mut changes = self.state.changes.lock();
-        let PendingChanges { uncommitted: Some(uncommitted), dirty, .. } = &mut *changes else { return };
-        for (id, _) in self.objects.drain(..).filter(|(id, _)| uncommitted.withdraw(*id)) {
-            dirty.objects.insert(id);
-            self.state.changes_added.notify_one();
-        }
-    }
 }
 
 impl PendingChanges {
@@ -133,7 +90,7 @@ impl PendingChanges {
     }
 
     fn is_due(&self) -> bool {
-        !self.dirty.is_empty() || self.has_new_uncommitted
+        !self.dirty.is_empty()
     }
 
     /// False if nothing was deferred.
@@ -177,39 +134,6 @@ impl AppliedState {
     /// The index of the last applied entry that is not [routine](keyraft_state::Command::is_routine).
     pub fn last_non_routine(&self) -> watch::Receiver<LogIndex> {
         self.last_non_routine.subscribe()
-    }
-
-    /// From now on, [`Self::take_uncommitted`] returns objects.
-    pub fn track_uncommitted(&self) {
-        self.changes.lock().uncommitted.get_or_insert_default();
-    }
-
-    /// The new objects whose entries are being committed. An object that leaves this list is part of the next changes, so
-    /// call this after [`Self::take_changes`]. Only the reconciler may call this.
-    pub fn take_uncommitted(&self) -> Vec<UncommittedObject> {
-        let mut changes = self.changes.lock();
-        changes.has_new_uncommitted = false;
-        changes.uncommitted.as_mut().map(Uncommitted::take).unwrap_or_default()
-    }
-
-    /// Tells the reconciler about the objects of entries that are being stored, or of a proposal, which has no log id.
-    pub(super) fn announce<'a>(
-        &self,
-        objects: impl Iterator<Item = (&'a NewObject, Option<LogId>)>,
-    ) -> Announcement<'_> {
-        let mut changes = self.changes.lock();
-        let applied = changes.complete_up_to;
-        let mut added = Vec::new();
-        if let Some(uncommitted) = &mut changes.uncommitted {
-            let is_new = |entry: &Option<LogId>| entry.is_none_or(|entry| entry.index > applied.0);
-            let objects = objects.filter(|(object, entry)| is_new(entry) && uncommitted.add(object));
-            added.extend(objects.map(|(object, entry)| (object.content.object, entry)));
-        }
-        if !added.is_empty() {
-            changes.has_new_uncommitted = true;
-            self.changes_added.notify_one();
-        }
-        Announcement { state: self, objects: added }
     }
 
     /// The changes since the last call, and the index up to which they are complete. The state that is read
@@ -289,11 +213,11 @@ impl AppliedState {
     pub(super) fn publish(
         &self,
         live: Arc<Checkpoint>,
-        mut dirty: ChangeSet,
+        dirty: ChangeSet,
         data: Option<Vec<DataEntry>>,
         is_routine: bool,
     ) {
-        let (index, last) = (index_of(&live), live.last);
+        let index = index_of(&live);
         let routine = data.iter().flatten().filter(|_| is_routine).flat_map(|entry| &entry.changes);
         let written = routine.filter_map(|change| match change {
             DataChange::Set(object) => Some(object.content.object),
@@ -304,12 +228,7 @@ impl AppliedState {
         self.data_journal.add(live, data);
         // The changes are added after the state is published, so that the reconciler finds them there. They
         // are added before `applied` is updated, so that a read that waited for an index finds its objects.
-        let mut changes = self.changes.lock();
-        if let Some(uncommitted) = &mut changes.uncommitted {
-            uncommitted.remove_decided(last, &mut dirty.objects);
-        }
-        let is_news = changes.add(index, dirty, written);
-        drop(changes);
+        let is_news = self.changes.lock().add(index, dirty, written);
         if !is_routine {
             self.last_non_routine.send_replace(index);
         }

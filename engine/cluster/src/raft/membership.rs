@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyraft_core::domain::MemberId;
+use keyraft_core::domain::{LogIndex, MemberId};
 use keyraft_core::limits::{FAST_ELECTION_PAUSE, PROMOTE_LAG_MAX_ENTRIES, VOTERS_MAX};
 use keyraft_state::raft::{LogId, Membership, TypeConfig};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -35,6 +35,30 @@ impl Consensus {
     pub fn replication_lag(&self, member: MemberId) -> Option<u64> {
         let metrics = self.metrics();
         matched_index(&metrics, member).map(|_| lag(&metrics, member))
+    }
+
+    /// At the leader: the other members that changes wait for, each with the last entry that it is known to have on disk.
+    pub fn stored_indexes(&self) -> Vec<(MemberId, LogIndex)> {
+        let others =
+            self.state().read(|state| state.required()).into_iter().filter(|id| *id != self.inner.me);
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        others.map(|id| (id, LogIndex(matched_index(&metrics, id).unwrap_or(0)))).collect()
+    }
+
+    /// Waits until all of these have an entry on disk. False if this member stops leading first.
+    pub async fn wait_stored(&self, index: LogIndex) -> bool {
+        // They also change after an entry is applied that takes a member out of the in-sync set.
+        let mut metrics = self.inner.raft.metrics();
+        loop {
+            let leads = metrics.borrow_and_update().state.is_leader();
+            if self.stored_indexes().iter().all(|(_, stored)| *stored >= index) {
+                return true;
+            }
+            if !leads || metrics.changed().await.is_err() {
+                return false;
+            }
+        }
     }
 
     /// At the leader: the index that this member has applied, while a quorum has stored later entries.

@@ -135,7 +135,6 @@ mod snapshot_store; // checkpoints and envelopes on disk
 mod state_machine; // openraft's state machine
 #[cfg(test)]
 mod tests;
-mod uncommitted; // objects whose entries are being committed
 mod voter_leases; // how long the leader may rely on its voters
 
 pub use applied_state::{AppliedState, ChangeSet, DataEntry, DataJournal};
@@ -148,5 +147,4 @@ pub use message::accepts;
 pub use node::Consensus;
 pub use rpc_client::{LinkFailure, RaftTransport};
 pub use settings::{Timings, TimingsError, check_timings, runtime_builder};
-pub use uncommitted::UncommittedObject;
 pub use voter_leases::promised_lease;

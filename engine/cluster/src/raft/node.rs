@@ -227,7 +227,6 @@ impl Consensus {
         }
         let growth = self.state().read(|state| growth_of(&command, state));
         let _admitted = self.admit_proposal(growth, bytes).await?;
-        let _announcement = self.state().announce(command.new_objects().iter().map(|object| (object, None)));
         self.inner.pacing.note_proposal(&command);
         let (responder, committed, written) = ProgressResponder::<TypeConfig, _>::new();
         // This handle is kept until the result is there, because openraft warns if nobody listens.
@@ -236,7 +235,11 @@ impl Consensus {
         let settled = match command {
             // The proposer's thread may be scheduled late, and has no second entry that could join the next batch.
             Command::ChangeObjects {
-                change: ObjectChange::Value(_) | ObjectChange::Transact(_) | ObjectChange::Lease(_),
+                change:
+                    ObjectChange::Value(_)
+                    | ObjectChange::Transact(_)
+                    | ObjectChange::Lease(_)
+                    | ObjectChange::CreatePrepared { .. },
                 ..
             }
             | Command::RenewLease(..) => committed.clone().boxed(),

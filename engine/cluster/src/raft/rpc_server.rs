@@ -22,7 +22,6 @@ use keyraft_core::limits::{
 use keyraft_protocol::RaftCall;
 use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote, command_of};
 use keyraft_state::store::{Checkpoint, is_disk_full};
-use keyraft_state::{Command, NewObject};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, VoteRequest};
 use openraft::{Instant as _, Raft};
@@ -79,10 +78,6 @@ struct IncomingSnapshot {
 
 fn bad_message(from: MemberId, why: impl ToString) -> ConsensusError {
     ConsensusError::BadMessage { from, why: why.to_string() }
-}
-
-fn new_objects(entry: &Entry) -> impl Iterator<Item = (&NewObject, Option<LogId>)> {
-    command_of(entry).into_iter().flat_map(Command::new_objects).map(|object| (object, Some(entry.log_id)))
 }
 
 fn check_vote_sender(from: MemberId, vote: &Vote) -> Result<(), ConsensusError> {
@@ -219,9 +214,6 @@ impl RpcServer {
             append.committed = None;
         }
         append.committed = self.limit_commit(&append, &entries).await?;
-        // Entries that are already committed are applied at once.
-        let uncommitted = entries.iter().filter(|entry| Some(entry.log_id) > append.committed);
-        let announcement = self.snapshot_store.state().announce(uncommitted.flat_map(new_objects));
         let request = AppendEntriesRequest {
             vote: append.vote,
             prev_log_id: append.previous,
@@ -230,9 +222,6 @@ impl RpcServer {
         };
         let answer =
             AppendResponse::from(self.raft.append_entries(request).await.map_err(ConsensusError::stopped)?);
-        if let AppendResponse::Success = answer {
-            announcement.set_stored();
-        }
         if !matches!(answer, AppendResponse::HigherVote(_)) {
             *self.last_contact.lock() = Some((from, Instant::now()));
         }

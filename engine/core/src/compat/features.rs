@@ -56,6 +56,8 @@ pub enum Feature {
     AccessTokens,
     /// Members report the certificates and the clients of their HTTP ports.
     HttpPorts,
+    /// Members import a new key before its entry, which then also finalizes it.
+    PreparedCreations,
 }
 
 impl Feature {
@@ -72,7 +74,7 @@ impl Feature {
             Self::AccessTokens => 9,
             Self::ClientOrigins => 9,
             Self::ObjectSearches | Self::Scopes => 9,
-            Self::HttpPorts => 9,
+            Self::HttpPorts | Self::PreparedCreations => 9,
             Self::OpenItems | Self::Transactions => 9,
         })
     }

@@ -9,7 +9,7 @@ use crate::{
     RotationRequest, ScrubStatus, SeenProcesses, ServiceState, SlotCall, SourceBatch, TokenHealth,
 };
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::Feature::{Base, Finality, KeyUses};
+use keyraft_core::domain::Feature::{Base, Finality, KeyUses, PreparedCreations};
 use keyraft_core::domain::{
     ContentKey, Envelope, Feature, LogIndex, MemberId, MemberInfo, ObjectId, TokenReport, UseCounts, Version,
 };
@@ -136,6 +136,9 @@ requests! {
 
         /// Gives the primary the encryptions that the sender has counted. The answer is Acknowledged. Needs feature level 9.
         CountUses(counts: UseCounts) => same_history(KeyUses);
+
+        /// Asks this member to import new objects before their entries are proposed.
+        Prepare(envelopes: Vec<(ContentKey, Envelope)>) => same_history(PreparedCreations);
     }
 }
 
@@ -222,6 +225,8 @@ pub enum ObjectStatus {
     Refused(String),
     /// The import failed and will be retried.
     Failing(String),
+    /// It was sent with [`MemberRequest::Prepare`] a while ago, and no entry has created it.
+    Prepared,
 }
 
 /// The result of a full comparison at one member.
@@ -296,4 +301,6 @@ pub enum MemberAnswer {
     ScrubStatus(Box<ScrubStatus>),
     /// The answer to Envelope. None if this member has no intact one.
     Envelope(Option<Envelope>),
+    /// The answer to Prepare: the objects that this member holds now.
+    Prepared(Vec<ObjectId>),
 }

@@ -292,7 +292,14 @@ impl Objects {
         };
         let result = match condition {
             Some(condition) => {
-                Box::pin(self.names.propose_if(&condition, permit, &request, Ok(command), swap.until)).await?
+                Box::pin(self.names.propose_if(
+                    &condition,
+                    permit,
+                    &request,
+                    async { Ok(command) },
+                    swap.until,
+                ))
+                .await?
             }
             None => self.cx.propose(command).await?,
         };

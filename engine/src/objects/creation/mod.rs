@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cryptoki_sys::{CKR_DEVICE_MEMORY, CKR_KEY_SIZE_RANGE};
+use futures::FutureExt;
 use keyraft_core::domain::{
     AttributeRecord, AttributeType as A, AttributeValue as V, Attributes, ContentKey, EnvelopeContent,
     FipsMixed, Generation, KeyAlgorithm, LockedSmk, MemberId, ObjectClass, ObjectId, PartitionId, RequestId,
@@ -283,8 +284,8 @@ fn public_key_of(private: &AttributeRecord, template: &Attributes) -> ApiResult<
 
 /// Total length of all attribute values of all objects in a group, bytes.
 const OBJECTS_MAX_BYTES: usize = 1024 * 1024 * 1024;
-/// Attempts to create a key while the SMK generation changes.
-const STALE_GENERATION_TRIES: u32 = 3;
+/// Attempts to create a key while the SMK generation changes, or its id is withdrawn.
+const CREATION_TRIES: u32 = 3;
 
 /// Where new objects go, and whose quotas they count against.
 pub(crate) struct Destination<'a> {
@@ -319,7 +320,7 @@ impl Creation {
         until: Instant,
     ) -> ApiResult<Vec<ObjectId>> {
         let author = to.permit.author();
-        for _ in 0..STALE_GENERATION_TRIES {
+        for _ in 0..CREATION_TRIES {
             if let Some(state) = self.cx.repeated(&context)? {
                 return self.created(context.id, state).await;
             }
@@ -327,26 +328,25 @@ impl Creation {
             let expected = self.cx.consensus.expect_proposal();
             let (mut objects, names) =
                 self.cx.run_until(until, Box::pin(self.new_objects(source, to))).await?;
-            drop(expected);
+            // A condition needs an entry of its own first, which must not wait for this one.
+            let expected = to.condition.is_none().then_some(expected);
             self.quotas.assign_owner(&mut objects, &author)?;
             step_ended("generate");
             let put = names.map(|is_in_protected_ring| {
-                let protected = to.protected || is_in_protected_ring;
-                let change = match source {
-                    ObjectSource::Kept(kept) => ObjectChange::Restore {
-                        deleted: kept.iter().map(|(name, _)| name.object).collect(),
-                        objects,
-                    },
-                    _ if to.is_recorded => ObjectChange::CreateRecorded { objects, protected },
-                    _ => ObjectChange::Create { objects, protected },
-                };
-                to.permit.command(context, change)
+                Box::pin(async move {
+                    let change =
+                        self.prepare(source, objects, to.protected || is_in_protected_ring, to.is_recorded);
+                    let change = self.cx.run_until(until, Box::pin(change.map(ApiResult::Ok))).await?;
+                    drop(expected);
+                    ApiResult::Ok(to.permit.command(context, change))
+                })
             });
             let outcome = match (to.condition, put) {
                 (Some(condition), put) => {
+                    let put = async move { put?.await };
                     Box::pin(self.names.propose_if(condition, to.permit, &context, put, until)).await?
                 }
-                (None, Ok(put)) => self.cx.propose(put).await?,
+                (None, Ok(put)) => self.cx.propose(put.await?).await?,
                 // An earlier attempt of this request may have created the key that has the name.
                 (None, Err(refusal)) => CommandResult::Request(self.cx.repeated(&context)?.ok_or(refusal)?),
             };
@@ -355,6 +355,8 @@ impl Creation {
             match outcome {
                 CommandResult::Request(RequestState::Rejected(Rejection::StaleGeneration(_)))
                 | CommandResult::Rejected(Rejection::StaleGeneration(_)) => {}
+                // The proposal took so long that the members' copies counted as abandoned.
+                CommandResult::Rejected(Rejection::IdNotFree(_)) => {}
                 CommandResult::Request(state) => {
                     let created = self.created(context.id, state).await;
                     step_ended("finalize");
@@ -375,7 +377,32 @@ impl Creation {
                 other => return Err(unexpected(&other)),
             }
         }
-        Err(ApiError::new(FailureKind::Busy, "the group's SMK keeps changing: try again"))
+        Err(ApiError::new(
+            FailureKind::Busy,
+            "the group's SMK keeps changing, or its primary is overloaded: try again",
+        ))
+    }
+
+    /// The change that creates objects. The members import them first if they can, which saves the second entry.
+    async fn prepare(
+        &self,
+        source: &ObjectSource,
+        objects: Vec<NewObject>,
+        protected: bool,
+        is_recorded: bool,
+    ) -> ObjectChange {
+        if let ObjectSource::Kept(kept) = source {
+            let deleted = kept.iter().map(|(name, _)| name.object).collect();
+            return ObjectChange::Restore { deleted, objects };
+        }
+        let holders = self.primary.prepare(&objects).await;
+        step_ended("prepare");
+        failpoints::point("create.prepared").await;
+        match holders {
+            Some(holders) => ObjectChange::CreatePrepared { objects, protected, is_recorded, holders },
+            None if is_recorded => ObjectChange::CreateRecorded { objects, protected },
+            None => ObjectChange::Create { objects, protected },
+        }
     }
 
     /// Generates the objects in the token, and encrypts them. Also returns the refusal of their names, or whether

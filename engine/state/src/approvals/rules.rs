@@ -337,7 +337,7 @@ impl State {
                     O::Lease(LeaseChange::End(lease, _)) => {
                         A::of_values(partition, self.guarded_values_of(*lease)).filter(|_| is_operator)
                     }
-                    O::Lease(LeaseChange::Grant(..)) => None,
+                    O::Lease(LeaseChange::Grant(..)) | O::CreatePrepared { .. } => None,
                     O::Create { .. } | O::CreateRecorded { .. } | O::Restore { .. } | O::Value(_) => None,
                 }
             }
@@ -392,7 +392,7 @@ impl State {
             C::ReserveIds { .. } | C::CompareFailed { .. } | C::Finalize { .. } | C::AgeKept { .. } => None,
             C::RecordBackup(_) | C::RecordOrigins(_) | C::RemoveClient { .. } | C::Approval(..) => None,
             C::ReplaceAuthority(_) | C::ChangeKmipAuthority(_) | C::ConfirmRevocations { .. } => None,
-            C::RenewLease(..) | C::ExpireLeases(..) | C::DropEarlierContents(_) => None,
+            C::RenewLease(..) | C::ExpireLeases(..) | C::DropEarlierContents(_) | C::ReleaseIds(_) => None,
             // The command within it is checked by itself.
             C::Once(..) | C::Issued(..) => None,
         }

@@ -143,6 +143,8 @@ pub enum Command {
         member: MemberId,
         count: u64,
     },
+    /// Withdraws reserved ids, so that members destroy the keys that they have prepared for them.
+    ReleaseIds(Vec<ObjectId>),
     /// Creates, replaces or deletes objects of a partition.
     ChangeObjects {
         request: RequestContext,
@@ -320,6 +322,18 @@ pub enum ObjectChange {
     Transact(crate::ValueTransaction),
     /// Grants or ends a lease of values.
     Lease(crate::LeaseChange),
+    /// Like Create or CreateRecorded, for objects that members have imported already. It also finalizes them, if these are
+    /// all the members that changes wait for.
+    CreatePrepared { objects: Vec<NewObject>, protected: bool, is_recorded: bool, holders: Holders },
+}
+
+/// The members that have imported new objects before their entry was proposed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holders {
+    pub members: BTreeSet<MemberId>,
+    /// The last entry that the primary had applied when it asked them. A member whose record has changed since does not
+    /// count, because it may have another token.
+    pub since: LogIndex,
 }
 
 /// How a deletion was requested. The order of the variants is the log format.
@@ -390,7 +404,10 @@ impl Command {
     pub fn new_objects(&self) -> &[NewObject] {
         match self {
             Self::ChangeObjects {
-                change: ObjectChange::Create { objects, .. } | ObjectChange::CreateRecorded { objects, .. },
+                change:
+                    ObjectChange::Create { objects, .. }
+                    | ObjectChange::CreateRecorded { objects, .. }
+                    | ObjectChange::CreatePrepared { objects, .. },
                 ..
             } => objects,
             _ => &[],

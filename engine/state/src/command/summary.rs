@@ -26,12 +26,16 @@ impl fmt::Display for Command {
             Self::ReserveIds { member, count } => write!(f, "ReserveIds {count} for {member}"),
             Self::ChangeObjects {
                 request,
-                change: ObjectChange::Create { objects, .. } | ObjectChange::CreateRecorded { objects, .. },
+                change:
+                    ObjectChange::Create { objects, .. }
+                    | ObjectChange::CreateRecorded { objects, .. }
+                    | ObjectChange::CreatePrepared { objects, .. },
                 ..
             } => {
                 write!(f, "CreateObjects {}", request.id)?;
                 objects.iter().try_for_each(|o| write!(f, " {}", o.content.object))
             }
+            Self::ReleaseIds(ids) => write!(f, "{entry} {}", ids.len()),
             Self::Finalize { finalizations } => write!(f, "Finalize {}", finalizations.len()),
             Self::ChangeObjects { request, change: ObjectChange::Destroy(object, ..), .. } => {
                 write!(f, "Remove {} {object}", request.id)

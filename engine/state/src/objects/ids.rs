@@ -1,7 +1,7 @@
 //! The ids of objects. An envelope is encrypted for the id of its object, so the primary needs the id before it proposes the
 //! entry. It reserves a block of ids in the log. Each is used at most once, so a handle never names another object.
 
-use crate::{Applied, CommandResult, Effects, malformed};
+use crate::{Applied, CommandResult, Effects, State, malformed};
 use imbl::{OrdMap, OrdSet};
 use keyraft_core::domain::{MemberId, ObjectId};
 use keyraft_core::limits::{ID_BLOCK_COUNT, RESERVED_IDS_MAX};
@@ -51,8 +51,21 @@ impl ObjectIds {
         }
     }
 
+    /// A creation with one of these ids is rejected from now on.
+    pub fn release(&mut self, ids: Vec<ObjectId>) -> Effects {
+        ids.iter().for_each(|id| self.mark_used(*id));
+        Effects { objects: ids, ..Effects::default() }
+    }
+
     /// The primary that an unused id is reserved for.
     fn reserver(&self, id: ObjectId) -> Option<MemberId> {
         self.reserved.iter().find(|(_, ids)| ids.contains(&id)).map(|(member, _)| *member)
+    }
+}
+
+impl State {
+    /// True if a later entry can still create an object with this id. Once it is false, it stays so.
+    pub fn may_create(&self, id: ObjectId) -> bool {
+        self.object(id).is_none() && (id.0 >= self.object_ids.next || self.object_ids.is_reserved(id))
     }
 }

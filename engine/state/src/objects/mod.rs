@@ -6,6 +6,8 @@
 //! aborted, or the member is excluded, as the group's options say. A deletion hides the object at once, and is finalized in
 //! the same way. It is never aborted.
 //!
+//! If the members have imported a key before its entry, that entry takes both steps, with the same check.
+//!
 //! A change of attributes replaces the envelope by its next version in one entry. Of two changes that are based on the same
 //! version, the second is rejected.
 

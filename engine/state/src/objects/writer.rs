@@ -3,8 +3,9 @@
 use crate::command::FIRST_VERSION;
 use crate::released::Rule;
 use crate::{
-    Applied, Author, CommandResult, DeletionKind, Effects, NewObject, Object, ObjectChange,
-    PartitionRejection, Phase, Placement, Rejection, RequestContext, RequestState, State, malformed,
+    Applied, Author, CommandResult, DeletionKind, Effects, FinalizationResult, Holders, NewObject, Object,
+    ObjectChange, PartitionRejection, Phase, Placement, Rejection, RequestContext, RequestState, State,
+    malformed,
 };
 use keyraft_core::clock::UnixMillis;
 use keyraft_core::domain::{Envelope, LogIndex, ObjectId, PartialKeys, Tombstone, Version};
@@ -25,6 +26,13 @@ impl ObjectWriter<'_> {
             ObjectChange::Create { objects, protected } => self.create(objects, protected),
             ObjectChange::CreateRecorded { objects, protected } => {
                 self.create(objects, protected).inspect(|created| self.state.record_uses_of_created(created))
+            }
+            ObjectChange::CreatePrepared { objects, protected, is_recorded, holders } => {
+                let created = self.create(objects, protected)?;
+                if is_recorded {
+                    self.state.record_uses_of_created(&created);
+                }
+                Ok(self.finalize_prepared(created, holders))
             }
             ObjectChange::Replace(object) => self.replace(object),
             ObjectChange::Restrict { object, locks } => self.restrict(object, locks),
@@ -64,6 +72,17 @@ impl ObjectWriter<'_> {
         self.state.pending.insert(self.request.id);
         let recorded = self.record_result(RequestState::Creating(ids.clone()));
         Ok(Effects { contents, objects: ids, ..recorded })
+    }
+
+    /// If the holders are not enough any more, the creation stays pending, like one that was not prepared.
+    fn finalize_prepared(&mut self, created: Effects, Holders { mut members, since }: Holders) -> Effects {
+        members.retain(|id| self.state.member(*id).is_some_and(|member| member.index <= since));
+        let done = FinalizationResult::Done { holders: members, excluded: BTreeMap::new() };
+        let index = self.state.applied;
+        match self.state.finalize_one(index, self.request.id, done) {
+            Some(ids) => Effects { outcome: CommandResult::Request(RequestState::Created(ids)), ..created },
+            None => created,
+        }
     }
 
     fn check_new_objects(&self, objects: &[NewObject]) -> Result<(), Rejection> {

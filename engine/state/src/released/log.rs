@@ -170,6 +170,7 @@ log_format! {
     53 Tokens(change) needs AccessTokens;
     54 ChangeWithinScope(request, author, decided, change)
         as [ChangeObjects { request, author: Scoped(author, decided), change }] needs Scopes;
+    55 ReleaseIds(ids) needs PreparedCreations;
 }
 
 keyraft_core::released_variants! {
@@ -198,6 +199,7 @@ impl ObjectChange {
             Self::Destroy(..) | Self::CreateRecorded { .. } | Self::Value(_) => Base,
             Self::RestrictProtected { .. } => ProtectedRestrictions,
             Self::Transact(_) | Self::Lease(_) => Transactions,
+            Self::CreatePrepared { .. } => PreparedCreations,
         }
     }
 }

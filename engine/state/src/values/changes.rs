@@ -162,6 +162,10 @@ fn changed_by(state: &State, change: &ObjectChange) -> (Kind, Vec<ObjectId>) {
         | ObjectChange::CreateRecorded { .. }
         | ObjectChange::Restore { .. }
         | ObjectChange::Lease(LeaseChange::Grant(..)) => (Kind::Other, Vec::new()),
+        ObjectChange::CreatePrepared { objects, .. } => {
+            let data = objects.iter().filter(|object| object.class == ObjectClass::Data);
+            (Kind::Other, data.map(|object| object.content.object).collect())
+        }
         ObjectChange::Replace(object)
         | ObjectChange::Restrict { object, .. }
         | ObjectChange::RestrictProtected { object, .. } => (Kind::Other, vec![object.content.object]),
