@@ -133,7 +133,7 @@ impl Router {
             let text = format!("the primary {primary} does not answer, and no other was elected yet");
             return Err(ApiError::new(FailureKind::NoQuorum, text));
         }
-        self.audit.wait_for_deferred_intents().await;
+        self.audit.wait_for_deferred_record().await;
         self.cx.call_primary(primary, calls::forward(request), remaining).await
     }
 

@@ -303,6 +303,6 @@ impl Permit<'_> {
             Some(_) => Authorship::Scoped(self.author(), self.decided),
             None => Authorship::Checked(self.author()),
         };
-        Command::ChangeObjects { request, author, change }
+        Command::ChangeObjects { request, author, change, record: None }
     }
 }

@@ -27,15 +27,15 @@
 //! **A change has two records, one before and one after it.** A single record after the change would be missing after a
 //! crash, and `audit_full = stop` could not refuse the change in time. The two records cost two syncs, which concurrent
 //! requests share. The use of a key does not wait until its record is synced, because that would limit a caller to the
-//! rate of the disk. The Raft log cannot replace the second record, because that log is purged, and does not contain
-//! the outcome of refused requests. The first record of a creation is synced while the key is generated, and that sync
-//! ends before the key is proposed or the request is forwarded. With `audit_full = stop`, the request waits for it
-//! before it does anything else.
+//! rate of the disk.
 //!
-//! **The second record of a change of values shares the next sync,** unless the change needed approval, or `audit_full` is
-//! `stop`. Waiting for it would take a fifth of a put's time. The first record has the request id, by which the member
-//! learns the outcome again after a crash. The first record cannot be synced during the Raft round, because the other
-//! members can commit the entry without this one's disk.
+//! **The frequent changes share the sync of their log entry.** These are the keys that applications generate, and the values
+//! that they change, at the primary. Their first record cannot be synced beside the Raft round, because the other members
+//! can commit the entry without this one's disk. So the entry carries that record (`recording/carried.rs`). A change that
+//! needs approval, and all changes with `audit_full = stop`, wait for both records.
+//!
+//! **Other changes of values wait only for their first record.** It has the request id, by which the member learns the outcome
+//! again after a crash (`recording/late_results.rs`).
 //!
 //! **One chain, with a second link for each partition.** A chain for each partition would need a sync and a head for
 //! each, and collectors could no longer continue after one number. So each record also has the hash of its partition's
@@ -68,6 +68,7 @@ pub use chain::search::{Evidence, Excerpt, Search};
 pub use chain::verify::{Holders, Verification, continues, verify};
 pub use chain::writer::Writer;
 pub(crate) use recording::AuditedRequest;
+pub(crate) use recording::carried::DeferredRecord;
 pub(crate) use recording::requests::{add_answer, describe_call, describe_request, describe_values};
 pub use recording::uses::KeyInUse;
 pub use task::queue::Queue;
@@ -126,15 +127,17 @@ pub(crate) struct AuditLog {
     warnings: LogThrottle<Event>,
     /// The open connections whose login by certificate is recorded.
     certificate_logins: Mutex<BTreeSet<ConnectionId>>,
+    /// The position of the last such record. A connection's first change waits for it.
+    last_login: AtomicU64,
     /// The clients and actions whose refusal was recorded recently.
     forbidden: LogThrottle<(Principal, String)>,
     requests: AtomicU64,
-    /// The position of the last record whose request did not wait for it yet, or 0.
-    deferred_intent: AtomicU64,
+    carried: Mutex<recording::carried::Carried>,
+    keyring: Option<Arc<Keyring>>,
 }
 
 impl AuditLog {
-    /// Without `keys`, records have no fingerprints.
+    /// Without `keys`, records have no fingerprints, and no entry carries them.
     pub fn new(
         cx: &Arc<Context>,
         index: &Arc<ObjectIndex>,
@@ -149,6 +152,7 @@ impl AuditLog {
             dir: directory(data),
             unwritten: data.join("audit-unwritten"),
             names: (cx.group.to_string(), cx.me.to_string()),
+            keyring: keys.as_ref().map(|(keyring, _)| keyring.clone()),
             fingerprints: fingerprints::Fingerprints::new(cx.clone(), keys),
             keys_in_use: RwLock::default(),
             value_reads: Mutex::default(),
@@ -166,9 +170,10 @@ impl AuditLog {
             searches: Default::default(),
             warnings: LogThrottle::default(),
             certificate_logins: Mutex::default(),
+            last_login: AtomicU64::default(),
             forbidden: LogThrottle::default(),
             requests: AtomicU64::new(1),
-            deferred_intent: AtomicU64::default(),
+            carried: Mutex::default(),
         })
     }
 }

@@ -55,6 +55,7 @@ calls! {
     prepare(envelopes: Vec<(keyraft_core::domain::ContentKey, keyraft_core::domain::Envelope)>) -> Vec<ObjectId>:
         Ask::Prepare(envelopes), Got::Prepared(held) => held;
     read_index() -> LogIndex: Ask::ReadIndex, Got::ReadIndex(index) => index;
+    release_records(up_to: LogIndex) -> (): Ask::ReleaseRecords(up_to), Got::Acknowledged => ();
     resolve_local_changes() -> Vec<String>: Ask::ResolveLocalChanges, Got::LocalChangesResolved(left) => left;
     roster() -> Roster: Ask::Roster, Got::Roster(roster) => roster;
     rotation(what: RotationRequest) -> RotationAnswer: Ask::Rotation(Box::new(what)), Got::Rotation(done) => done;

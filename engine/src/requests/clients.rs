@@ -16,7 +16,7 @@ use tracing::info;
 
 use super::Dispatcher;
 use crate::approvals::Unfinished;
-use crate::audit::AuditedRequest;
+use crate::audit::{AuditedRequest, DeferredRecord};
 use crate::context::unexpected_answer;
 use crate::diagnostics::operation_log::operation_info;
 use crate::objects::{attempt_limit, by_operator};
@@ -75,6 +75,7 @@ impl Dispatcher {
         audited: &mut AuditedRequest,
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
+        self.audit.wait_for_deferred_record().await;
         let mut noted = AuditDetails::default();
         let begun = self.approvals.begin(client.who(), &request, id, &mut noted).await;
         self.audit.add_approval(client, &request, audited, noted);
@@ -361,8 +362,10 @@ impl Dispatcher {
         by: &mut MemberId,
     ) -> ApiResult<Answer> {
         let mut audited = self.audit.begin_request(client, &mut request).await?;
+        let deferred = audited.deferred.clone();
         // Boxed, because the type of this future would be too deep for the compiler.
-        let result = self.client(client, request, &mut audited, by).boxed().await;
+        let result =
+            DeferredRecord::scope(deferred, self.client(client, request, &mut audited, by).boxed()).await;
         self.audit.finish_request(client, audited, *by, result).await
     }
 

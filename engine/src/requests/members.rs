@@ -117,6 +117,9 @@ impl Dispatcher {
             MemberRequest::AuditHead(request) => {
                 MemberAnswer::AuditHead(self.audit.answer_head_request(from, request).await?)
             }
+            MemberRequest::ReleaseRecords(up_to) => {
+                self.audit.release_records(from, up_to).boxed().await.map(|()| MemberAnswer::Acknowledged)?
+            }
             MemberRequest::Activity => MemberAnswer::Activity(Box::new(self.operation_log.own_activity())),
             MemberRequest::DependentApplications => {
                 MemberAnswer::DependentApplications(self.operation_log.dependents())

@@ -10,7 +10,7 @@ use keyraft_core::domain::{
     ClientRole, GroupOption, KeyIssuer, LogIndex, OperatorRole, PartitionId, Principal,
 };
 
-pub(super) fn apply(state: &mut State, index: LogIndex, command: Command) -> Effects {
+pub(super) fn apply(state: &mut State, index: LogIndex, mut command: Command) -> Effects {
     // A replay after an incomplete write, or after a checkpoint that is ahead of the log. The entry was
     // already applied.
     if index <= state.applied {
@@ -18,10 +18,16 @@ pub(super) fn apply(state: &mut State, index: LogIndex, command: Command) -> Eff
     }
     state.applied = index;
     let before = DataBefore::of(state, &command);
-    let mut effects = dispatch(state, index, command).unwrap_or_else(|rejection| Effects {
+    let carried = command.take_record();
+    let applied = (carried.as_ref().map_or(Ok(()), |(_, record)| state.check_writable(record.generation)))
+        .and_then(|()| dispatch(state, index, command));
+    let mut effects = applied.unwrap_or_else(|rejection| Effects {
         outcome: CommandResult::Rejected(rejection),
         ..Effects::default()
     });
+    if let Some(carried) = carried {
+        state.carried_records.keep(index, carried, &effects.outcome);
+    }
     effects.data_changes = before.changes(state);
     if effects.group_data_changed {
         state.access.changed = index;
@@ -103,9 +109,13 @@ fn execute(state: &mut State, index: LogIndex, command: Command) -> Applied {
             state.object_ids.reserve(member, count)
         }
         Command::ReleaseIds(ids) => Ok(state.object_ids.release(ids)),
-        Command::ChangeObjects { request, author, change } => {
+        Command::ChangeObjects { request, author, change, .. } => {
             let author = state.author_with_role(author, ClientRole::Officer)?;
             ObjectWriter { state, request: &request, author: &author }.apply(change)
+        }
+        Command::ReleaseRecords(member, up_to) => {
+            state.carried_records.release(member, up_to);
+            Ok(Effects::default())
         }
         Command::RetireLabels(author, labels) => state.retire_labels(&author, labels),
         Command::Finalize { finalizations } => state.finalize(index, finalizations),

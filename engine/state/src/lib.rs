@@ -26,6 +26,7 @@
 mod access; // clients, operators, PINs and certificate authorities
 mod apply; // applies a command
 mod approvals; // rules that demand several operators, and their requests
+mod carried_records; // audit records that may not be in an audit log yet
 pub mod command; // commands and their results
 mod history; // the digest of the applied entries
 pub mod log; // the Raft log, for all kinds of disks
@@ -50,6 +51,7 @@ pub use access::pins::{AttemptTag, Pin, PinChange, PinHash, Pins};
 pub use access::token_table::{StoredToken, TokenTable};
 pub use access::{Access, ManagementRejection};
 pub use approvals::{ApprovalRejection, Approvals};
+pub use carried_records::{CarriedRecord, CarriedRecords, KeptRecord};
 pub use command::rejection::Rejection;
 pub use command::requests::RequestTable;
 pub use command::{
@@ -202,6 +204,7 @@ pub struct State {
     applied: LogIndex,
     history: history::History,
     requests: RequestTable,
+    carried_records: CarriedRecords,
 
     members: members::Members,
     next_member: u64,

@@ -44,6 +44,7 @@ pub fn entry(term: u64, index: u64, tag: u64, bytes: usize) -> Entry {
         payload: EntryPayload::Normal(Command::ChangeObjects {
             request,
             author: Authorship::Unchecked(None),
+            record: None,
             change: ObjectChange::Create { objects: vec![object], protected: false },
         }),
     }

@@ -56,12 +56,28 @@ pub fn commands() -> impl Iterator<Item = Command> {
     let changes = bindings().map(|it| HttpLoginChange::Bind(name(), it.into())).into_iter().chain(others);
     let manage =
         |it| Command::Manage { request: context(), change: ManagementChange::HttpLogin(name(), it).into() };
-    let scoped = Command::ChangeObjects {
+    let grant = |author, record| Command::ChangeObjects {
         request: context(),
-        author: Authorship::Scoped(Author::operator(PartitionId::DEFAULT), LogIndex(9)),
+        author,
         change: ObjectChange::Lease(LeaseChange::Grant(ValueLeaseId(9), 1000)),
+        record,
     };
-    changes.map(manage).chain(token_changes().map(Command::Tokens)).chain([scoped])
+    let (author, member) = (Author::operator(PartitionId::DEFAULT), crate::samples::MEMBER);
+    let record = Box::new(keyraft_state::CarriedRecord {
+        member,
+        process: 7,
+        number: 8,
+        written: LogIndex(9),
+        generation: crate::samples::GENERATION,
+        sealed: keyraft_core::domain::Envelope { nonce: [1; 12], sealed: vec![2; 20] },
+    });
+    let of_objects = [
+        grant(Authorship::Scoped(author.clone(), LogIndex(9)), None),
+        grant(Authorship::Scoped(author.clone(), LogIndex(9)), Some(record.clone())),
+        grant(Authorship::Checked(author), Some(record)),
+        Command::ReleaseRecords(member, LogIndex(9)),
+    ];
+    changes.map(manage).chain(token_changes().map(Command::Tokens)).chain(of_objects)
 }
 
 fn context() -> keyraft_state::RequestContext {

@@ -11,7 +11,7 @@ fn process() -> MemberProcess {
     MemberProcess { id: 7, address: "a:1".into(), machine_address: Some("b:1".into()), is_copy: false }
 }
 
-pub fn requests() -> [Request; 15] {
+pub fn requests() -> [Request; 16] {
     [
         Request::Process(ProcessRequest::Call(process(), MemberRequest::ReadIndex)),
         Request::Process(ProcessRequest::Identify),
@@ -25,6 +25,7 @@ pub fn requests() -> [Request; 15] {
             ContentKey { object: ObjectId(7), version: Version(1), generation: crate::samples::GENERATION },
             Envelope { nonce: [1; 12], sealed: vec![2; 40] },
         )])),
+        Request::Member(MemberRequest::ReleaseRecords(LogIndex(7))),
         Request::Member(MemberRequest::CountUses(keyraft_core::domain::UseCounts {
             generations: [(crate::samples::GENERATION, 7)].into(),
             versions: [(crate::samples::OBJECT, 7)].into(),

@@ -100,6 +100,7 @@ pub fn put(object: u64, bytes: usize) -> Command {
     Command::ChangeObjects {
         request: context(1, object),
         author: Authorship::Unchecked(None),
+        record: None,
         change: ObjectChange::Create {
             objects: vec![NewObject {
                 content: content_key(object),
@@ -130,6 +131,7 @@ fn put_wide(object: u64) -> Command {
     Command::ChangeObjects {
         request: context(1, object),
         author: Authorship::Unchecked(None),
+        record: None,
         change: ObjectChange::Create { objects: vec![new], protected: false },
     }
 }
@@ -155,6 +157,7 @@ pub fn remove(object: u64) -> Command {
     Command::ChangeObjects {
         request: context(2, object),
         author: Authorship::Unchecked(None),
+        record: None,
         change: ObjectChange::Remove {
             objects: vec![ObjectId(object)],
             at: keyraft_state::clock::UnixMillis(0),

@@ -50,6 +50,8 @@ pub enum Feature {
     OpenItems,
     /// Values have transactions, ranges, leases and locks, and keep their earlier contents.
     Transactions,
+    /// The entry of a change can carry its audit record.
+    AuditInEntries,
     /// A grant can name keys, rings, values and operations.
     Scopes,
     /// Clients log in with access tokens and JWTs, and need no TLS key.
@@ -70,7 +72,7 @@ impl Feature {
             Self::SuspendedClients | Self::OwnRevisions => 9,
             Self::KeyUses | Self::RingSettings => 9,
             Self::SuspendedOperators | Self::ProtectedRestrictions | Self::KmipSearches => 9,
-            Self::FormerAuditLogs => 9,
+            Self::FormerAuditLogs | Self::AuditInEntries => 9,
             Self::AccessTokens => 9,
             Self::ClientOrigins => 9,
             Self::ObjectSearches | Self::Scopes => 9,

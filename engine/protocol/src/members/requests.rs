@@ -139,6 +139,9 @@ requests! {
 
         /// Asks this member to import new objects before their entries are proposed.
         Prepare(envelopes: Vec<(ContentKey, Envelope)>) => same_history(PreparedCreations);
+
+        /// Tells the primary that the sender's audit log has its carried records up to an entry. The answer is Acknowledged.
+        ReleaseRecords(up_to: LogIndex) => same_history(AuditInEntries);
     }
 }
 

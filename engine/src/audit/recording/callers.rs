@@ -1,6 +1,7 @@
 //! The records besides those of executed requests: of what callers do, and of what a member does by itself.
 
 use std::fmt::Display;
+use std::sync::atomic::Ordering;
 
 use keyraft_core::bounded_read;
 use keyraft_core::domain::{ObjectId, PartitionId, Principal};
@@ -65,10 +66,9 @@ impl AuditLog {
             let record = record.with("role", ticket.role).with("login", "certificate");
             let partition = self.shown_partition(call.partition());
             let share = self.share_of_request(request);
-            self.enqueue_record(
-                Class::Change,
-                Record { who: call.who.0.clone(), partition, share, ..record },
-            );
+            let record = Record { who: call.who.0.clone(), partition, share, ..record };
+            let position = self.enqueue_record(Class::Change, record);
+            self.last_login.fetch_max(position.unwrap_or(0), Ordering::SeqCst);
         }
     }
 
@@ -84,6 +84,10 @@ impl AuditLog {
     pub fn forget_login(&self, connection: ConnectionId) {
         self.certificate_logins.lock().remove(&connection);
         self.sudo_users.lock().remove(&connection);
+        // A script may read the log as soon as its program has ended.
+        if self.carried.lock().has_open() {
+            self.awaited.notify_one();
+        }
     }
 
     /// Remembers what a command claims, for as long as this connection is open.

@@ -1,14 +1,25 @@
-//! Writes the second records of changes of values that a crash has lost.
+//! Writes the second records of changes that a crash has lost. Their callers have not waited for them.
 //!
-//! Their callers do not wait for these records. The first record has the request id, and the group has the outcome of that
-//! request. So a member that starts looks for first records without a second one, and notes their outcomes while it catches up.
+//! If the entry has carried the first record, the state has that record and the outcome. The member looks whether its log has
+//! a result for it, and the primary writes the results of former members.
+//!
+//! Otherwise the first record is on disk. It has the request id, and the group has the outcome of that request. So a member that
+//! starts looks for first records without a second one, and notes their outcomes while it catches up.
 
+use super::callers::MEMBER_START;
+use super::carried::FirstRecord;
 use super::values::{REQUEST_ID, WRITE, add_outcome, outcome_of_write, parse_request_id};
-use crate::audit::{AuditLog, Class, Outcome, Record, list_files};
-use keyraft_core::domain::RequestId;
-use keyraft_core::limits::AUDIT_OPEN_RECORDS_MAX;
-use keyraft_state::RequestState;
-use std::collections::BTreeSet;
+use crate::audit::chain::record::bounded;
+use crate::audit::task::fetch::blocking;
+use crate::audit::task::queue::RECORDS_LOST;
+use crate::audit::{AuditLog, Class, Outcome, Record, list_files, read_log};
+use crate::context::{internal, rejection_failure};
+use crate::timer::next_tick;
+use keyraft_core::domain::{LogIndex, MemberId, RequestId};
+use keyraft_core::limits::{AUDIT_HEAD_INTERVAL, AUDIT_OPEN_RECORDS_MAX, FIND_WAIT};
+use keyraft_protocol::ApiResult;
+use keyraft_state::{KeptRecord, RequestState, State};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -45,9 +56,51 @@ fn open_records(dir: &Path) -> io::Result<Vec<(RequestId, Record)>> {
     Ok(open)
 }
 
+/// The results of one process that its log lacks, each with the record that it would follow. Blocks.
+fn missing_results(dir: &Path, results: Vec<(u64, Record)>) -> io::Result<Vec<Record>> {
+    // A log that has given up that place was written far beyond it.
+    let first = list_files(dir)?.first().map_or(0, |file| file.first);
+    let results = Vec::from_iter(results.into_iter().filter(|(after, _)| after.saturating_add(1) >= first));
+    let Some(after) = results.iter().map(|(after, _)| *after).min() else { return Ok(Vec::new()) };
+    let name =
+        |record: &Record| (record.request, record.details.get(WRITE).and_then(|it| it.parse::<u64>().ok()));
+    let mut missing = BTreeMap::from_iter(results.into_iter().map(|(_, record)| (name(&record), record)));
+    for line in read_log(dir, after)? {
+        let Some(record) = line?.record else { continue };
+        // The numbers of requests begin again.
+        if missing.is_empty() || record.action == MEMBER_START {
+            break;
+        }
+        if record.outcome != Outcome::Requested {
+            missing.remove(&name(&record));
+        }
+    }
+    Ok(missing.into_values().collect())
+}
+
+/// The second record of a request.
+fn with_outcome(mut record: Record, outcome: &RequestState) -> Record {
+    record.outcome = Outcome::Ok;
+    match outcome {
+        RequestState::Value(outcome) => {
+            match record.details.get(WRITE).and_then(|number| number.parse().ok()) {
+                Some(number) => add_outcome(&mut record, &outcome_of_write(outcome, number)),
+                None => add_outcome(&mut record, outcome),
+            }
+        }
+        RequestState::Creating(objects) | RequestState::Created(objects) => record.objects.extend(objects),
+        RequestState::Aborted(refusal) => {
+            (record.outcome, record.error) = (Outcome::Refused, bounded(&refusal.reason));
+        }
+        RequestState::Rejected(rejection) => record.set_failure(&rejection_failure(rejection)),
+        _ => record.outcome = Outcome::Unknown,
+    }
+    record
+}
+
 impl AuditLog {
     /// It has to be called before the member catches up, because the group forgets an outcome when its client goes on. The
-    /// future writes the records.
+    /// future writes the records, and then keeps the state free of carried ones.
     pub fn complete_open_records(self: Arc<Self>) -> impl Future<Output = ()> {
         // The writer reports a log that cannot be read.
         let open = open_records(&self.dir).inspect_err(|error| debug!(%error, "no record can be completed"));
@@ -57,20 +110,81 @@ impl AuditLog {
             if self.quorum.confirmation().wait_for(|is_confirmed| *is_confirmed).await.is_err() {
                 return;
             }
-            let outcomes = self.cx.state.take_sought_outcomes();
-            for (id, first) in open {
-                let Some(Some(RequestState::Value(outcome))) = outcomes.get(&id) else { continue };
-                let mut record = Record { outcome: Outcome::Ok, request: None, ..first };
-                match record.details.get(WRITE).and_then(|number| number.parse().ok()) {
-                    Some(number) => add_outcome(&mut record, &outcome_of_write(outcome, number)),
-                    None => add_outcome(&mut record, outcome),
+            let mut outcomes = self.cx.state.take_sought_outcomes();
+            self.cx.state.read(|state| {
+                for (_, carried) in state.carried_records().after(self.cx.me, LogIndex(0)) {
+                    outcomes.remove(&carried.request);
                 }
-                self.enqueue_record(
-                    Class::Change,
-                    record.with_detail("written after a crash").with(LATE, true),
-                );
+            });
+            for (id, first) in open {
+                if let Some(Some(outcome @ RequestState::Value(_))) = outcomes.get(&id) {
+                    self.enqueue_late(with_outcome(first, outcome));
+                }
             }
+            self.release_records_loop().await;
         }
+    }
+
+    fn enqueue_late(&self, record: Record) -> Option<u64> {
+        let record = Record { request: None, ..record }.with_detail("written after a crash");
+        self.enqueue_record(Class::Change, record.with(LATE, true))
+    }
+
+    /// The oldest records of a member that this one has not written, as far as they are of one process that has ended.
+    fn left_by_process<'a>(&self, state: &'a State, member: MemberId) -> Vec<(LogIndex, &'a KeptRecord)> {
+        let carried = self.carried.lock();
+        let written = carried.written.get(&member).copied().unwrap_or_default();
+        let rows = || state.carried_records().after(member, written);
+        let first = rows().next().map(|(_, row)| &row.record);
+        let process = first.filter(|first| !carried.is_of_this_process(first)).map(|first| first.process);
+        let is_pending = |request| matches!(state.request(request), Some(RequestState::Creating(_)));
+        rows()
+            .take_while(|(_, row)| Some(row.record.process) == process && !is_pending(row.request))
+            .collect()
+    }
+
+    /// Writes the results of the records that the state has of a member's earlier process.
+    pub(super) async fn complete_carried_records(&self, state: &State, member: MemberId) -> ApiResult<()> {
+        let rows = self.left_by_process(state, member);
+        let Some(&(last, _)) = rows.last() else { return Ok(()) };
+        self.check_open()?;
+        if self.status.read().problem.is_some() {
+            return Err(self.not_written());
+        }
+        let (mut results, mut unreadable) = (Vec::new(), 0);
+        for (_, row) in rows {
+            let Some(FirstRecord { after, time_ms, record, parts }) = self.open_carried(&row.record)? else {
+                unreadable += 1;
+                continue;
+            };
+            let first = Record { parts: parts.into_owned(), ..record.into_owned() };
+            let first = first.with("received_by", member).with("received_ms", time_ms);
+            results.extend(first.split().map(|part| (after, with_outcome(part, &row.outcome))));
+        }
+        let dir = self.dir.clone();
+        let missing = match member == self.cx.me {
+            true => blocking(move || missing_results(&dir, results)).await.map_err(internal)?,
+            false => results.into_iter().map(|(_, record)| record).collect(),
+        };
+        // For the labels and fingerprints of new keys.
+        self.quorum.catch_up(FIND_WAIT).await;
+        if unreadable > 0 {
+            let lost = Record { outcome: Outcome::Failed, ..Record::new(RECORDS_LOST) };
+            self.record_own(lost.with_detail(unreadable).with("count", unreadable));
+        }
+        let mut position = Some(0);
+        for mut record in missing {
+            self.add_label(&mut record);
+            self.add_fingerprint(&mut record);
+            position = position.and(self.enqueue_late(record));
+        }
+        let position = position.ok_or_else(|| self.not_written())?;
+        // They stay in the queue while the disk fails, so another attempt would write them twice.
+        while !self.wait_until_synced(Some(position)).await {
+            next_tick(AUDIT_HEAD_INTERVAL).await;
+        }
+        self.carried.lock().written.insert(member, last);
+        Ok(())
     }
 }
 
@@ -108,6 +222,29 @@ mod tests {
         assert_eq!(
             Vec::from_iter(open.iter().map(|(id, record)| (id.sequence, record.seq))),
             [(2, 6), (4, 10)]
+        );
+    }
+
+    #[test]
+    fn result_is_missing_unless_its_own_process_has_written_it() {
+        let record = |request, outcome| Record { request: Some(request), outcome, ..Record::new("generate") };
+        let mut log = [
+            record(1, Outcome::Ok),
+            Record::new(MEMBER_START),
+            record(1, Outcome::Requested),
+            record(2, Outcome::Failed),
+            record(3, Outcome::Ok).with(WRITE, 1),
+            Record::new(MEMBER_START),
+            record(4, Outcome::Ok),
+        ];
+        let dir = tempfile::tempdir().expect("a directory");
+        Writer::open(dir.path()).and_then(|mut writer| writer.append(&mut log, u64::MAX)).expect("writes");
+        let of_transaction = [1, 2].map(|write| record(3, Outcome::Ok).with(WRITE, write));
+        let results = [1, 2, 4].map(|request| record(request, Outcome::Ok)).into_iter().chain(of_transaction);
+        let missing = missing_results(dir.path(), results.map(|it| (2, it)).collect()).expect("reads");
+        assert_eq!(
+            missing,
+            [record(1, Outcome::Ok), record(3, Outcome::Ok).with(WRITE, 2), record(4, Outcome::Ok)]
         );
     }
 }

@@ -1,6 +1,7 @@
 //! Records requests in the audit log, and refuses them if that is impossible and the group wants it so.
 
 pub(crate) mod callers; // records without an executed request
+pub(crate) mod carried; // records that travel in the entries of their changes
 pub(crate) mod fingerprints; // the fingerprints of the keys in records
 mod late_results; // the results that a crash has lost
 mod logins; // logins at the HTTP port
@@ -10,6 +11,7 @@ pub(crate) mod requests; // what is recorded about each request (pure)
 pub(crate) mod uses; // which uses are recorded, and which keys have signed
 mod values; // what is recorded about changes of values and leases (pure)
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cryptoki_sys::CKR_TOKEN_NOT_PRESENT;
@@ -19,18 +21,18 @@ use keyraft_core::domain::{
 use keyraft_policy::{Admitted, Caller, ValueRequest};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ApprovalCall, AuditDetails, ClientRequest, FailureKind, JoinAnswer,
-    JoinRequest, KeyRef, SlotCall, ValueAnswer,
+    JoinRequest, KeyRef, SlotAnswer, SlotCall, ValueAnswer,
 };
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{AuditLog, Class, Record, share};
 use crate::audit;
 use crate::telemetry::step_ended;
+use carried::DeferredRecord;
 use fingerprints::UnknownKey;
 use reads::Reader;
 use requests::{
-    attempted_use, called_partition, generates_key, partition_change, requested_value, slot_request,
-    value_answer,
+    attempted_use, called_partition, partition_change, requested_value, slot_request, value_answer,
 };
 use uses::{Signing, share_of};
 
@@ -38,6 +40,8 @@ use uses::{Signing, share_of};
 #[must_use]
 pub struct AuditedRequest {
     pub(super) description: Option<(Class, Record)>,
+    /// Its first record, if it has not waited for that.
+    pub deferred: Option<Arc<DeferredRecord>>,
     values: Option<ValueRequest>,
     requested: Option<(String, Option<u32>)>,
     /// Keeps room in the queue for the results of a transaction.
@@ -62,7 +66,7 @@ impl AuditLog {
         let fingerprint =
             call.filter(|_| is_recorded).map_or(Ok(None), |call| self.session_fingerprint(call));
         let mut description = self.describe(request, is_recorded);
-        let mut room = None;
+        let (mut room, mut deferred) = (None, None);
         if let Some((class, record)) = &mut description {
             record.who.clone_from(&client.who().0);
             record.fingerprint = fingerprint.clone().unwrap_or_default();
@@ -83,10 +87,8 @@ impl AuditLog {
                     room = Some(self.cx.run_until(until, Box::pin(taken)).await?);
                 }
                 let position = self.enqueue_intent(record);
-                if generates_key(request) && !self.stops_without_audit() {
-                    self.deferred_intent.fetch_max(position.unwrap_or(0), Ordering::Relaxed);
-                    self.awaited.notify_one();
-                } else {
+                deferred = self.defer(request, record, position);
+                if deferred.is_none() {
                     self.wait_for_intent(position, record, is_exempt).await?;
                 }
                 step_ended("audit-request");
@@ -95,6 +97,7 @@ impl AuditLog {
         }
         Ok(AuditedRequest {
             description,
+            deferred,
             values: ValueRequest::of(client.caller(), request),
             requested: requested_value(request),
             room,
@@ -116,6 +119,7 @@ impl AuditLog {
     ) -> ApiResult<Answer> {
         let AuditedRequest {
             description,
+            deferred,
             values,
             requested,
             room,
@@ -153,15 +157,26 @@ impl AuditLog {
             self.add_result(&mut record, by, &result);
             self.add_secret_fingerprint(class, &mut record).await;
             let position = self.enqueue_record(class, record);
-            if !is_approved && is_kept_by_group(&result) && !self.stops_without_audit() {
+            if let Some((deferred, position)) = deferred.as_ref().zip(position) {
+                deferred.position.store(position, Ordering::SeqCst);
+            }
+            let may_follow = !is_approved && !self.stops_without_audit();
+            let is_carried = deferred.as_ref().map(|it| it.is_carried.load(Ordering::SeqCst));
+            let follows = match is_carried {
+                Some(is_carried) => {
+                    may_follow && is_carried && (is_kept_by_group(&result) || has_created(&result))
+                }
+                None => may_follow && is_kept_by_group(&result),
+            };
+            if follows && is_carried.is_none() {
                 self.answered.notify_one();
-            } else if class == Class::Change {
+            } else if !follows && class == Class::Change {
                 // The result is returned in any case, because the change has happened.
                 self.wait_until_synced(position).await;
                 step_ended("audit-result");
             }
         }
-        drop(room);
+        drop((room, deferred));
         let mut answer = self.release_signature(signing, result)?;
         if let Some(values) = value_answer(&answer) {
             self.record_read(client, partition, requested.unwrap_or_default(), by, values).await?;
@@ -366,6 +381,10 @@ impl AuditLog {
 fn is_kept_by_group(result: &ApiResult<Answer>) -> bool {
     let answer = result.as_ref().ok().and_then(value_answer);
     answer.and_then(ValueAnswer::outcome).is_some_and(|outcome| !matches!(outcome, ValueOutcome::NoLease(_)))
+}
+
+fn has_created(result: &ApiResult<Answer>) -> bool {
+    matches!(result, Ok(Answer::Slot(reply)) if matches!(&reply.answer, SlotAnswer::Created(all) if !all.is_empty()))
 }
 
 pub(super) fn member_principal(member: MemberId) -> String {

@@ -73,7 +73,7 @@ impl AuditLog {
     }
 
     /// False if some records cannot be written at the moment.
-    pub(super) async fn write_waiting_records(&self) -> bool {
+    pub(crate) async fn write_waiting_records(&self) -> bool {
         self.audit_member_list();
         let end = self.queue.lock().end();
         self.wait_until_synced(end).await
@@ -93,7 +93,7 @@ pub(super) fn unexpected() -> io::Error {
     io::Error::other(ApiError::unexpected_answer())
 }
 
-pub(super) async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     spawn_blocking(work).await.flatten()

@@ -142,6 +142,8 @@ impl AuditLog {
         let covered = self.status.write().add_synced(count, head);
         // A request may have stopped waiting.
         covered.into_iter().for_each(|request| _ = request.send(()));
+        let synced = self.status.read().synced;
+        self.carried.lock().close(synced);
         Ok(count)
     }
 
@@ -402,15 +404,6 @@ impl AuditLog {
         let synced = self.status.write().wait_for(position);
         self.awaited.notify_one();
         matches!(tokio::time::timeout(limits::AUDIT_SYNC_MAX * 2, synced).await, Ok(Ok(())))
-    }
-
-    /// A key is generated while the first record of its request is written. This waits for such records, and must be
-    /// called before the key is proposed, or the request is passed to the primary.
-    pub async fn wait_for_deferred_intents(&self) {
-        let position = self.deferred_intent.load(Ordering::Relaxed);
-        if position > self.status.read().synced {
-            self.wait_until_synced(Some(position)).await;
-        }
     }
 
     /// Why the audit log is not written and what follows from that, for the operator.

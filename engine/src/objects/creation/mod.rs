@@ -338,7 +338,7 @@ impl Creation {
                         self.prepare(source, objects, to.protected || is_in_protected_ring, to.is_recorded);
                     let change = self.cx.run_until(until, Box::pin(change.map(ApiResult::Ok))).await?;
                     drop(expected);
-                    ApiResult::Ok(to.permit.command(context, change))
+                    ApiResult::Ok(self.audit.carry(to.permit.command(context, change)).await)
                 })
             });
             let outcome = match (to.condition, put) {
@@ -440,7 +440,6 @@ impl Creation {
         let is_version =
             |new: &EnvelopeContent| self.names.is_in_protected_ring(permit.partition(), &new.record);
         let names = names.map(|()| matches!(origin, Origin::Generated) && created.iter().any(is_version));
-        self.audit.wait_for_deferred_intents().await;
         failpoints::point("create.generated").await;
         let sealed = ids.iter().zip(&mut created).map(|(id, content)| {
             // The type of an unwrapped or derived key is only known now.

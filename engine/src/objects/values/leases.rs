@@ -127,7 +127,7 @@ impl Values {
             self.keyring.request_context(id.request, id.watermark, &(permit.partition(), life_ms))?;
         let lease = self.primary.take_ids(1).await?.pop().ok_or_else(|| internal("no id was reserved"))?;
         let change = ObjectChange::Lease(LeaseChange::Grant(lease.into(), life_ms));
-        outcome_of(self.cx.propose(permit.command(request, change)).await?)
+        outcome_of(self.cx.propose(self.audit.carry(permit.command(request, change)).await).await?)
     }
 
     pub(super) async fn renew_lease(
@@ -147,7 +147,7 @@ impl Values {
         let request =
             self.keyring.request_context(id.request, id.watermark, &(permit.partition(), lease, "end"))?;
         let change = ObjectChange::Lease(LeaseChange::End(lease, self.cx.clock.unix()));
-        outcome_of(self.cx.propose(permit.command(request, change)).await?)
+        outcome_of(self.cx.propose(self.audit.carry(permit.command(request, change)).await).await?)
     }
 
     /// Waits at most this long for a contender's turn.

@@ -160,7 +160,7 @@ impl Values {
             });
             let change =
                 if write.is_single { single_entry(decided) } else { ObjectChange::Transact(decided) };
-            let command = write.permit.command(write.request, change);
+            let command = self.audit.carry(write.permit.command(write.request, change)).await;
             if let Some(object) = early {
                 drop(self.cx.propose(command).now_or_never());
                 let applied = self.cx.state.read(|state| state.revisions().at(state.applied()));

@@ -81,6 +81,7 @@ impl TestGroup {
         self.apply(Command::ChangeObjects {
             request: context(2),
             author: Authorship::Unchecked(None),
+            record: None,
             change: ObjectChange::Remove {
                 objects: vec![ObjectId(1)],
                 at: keyraft_state::clock::UnixMillis(0),
@@ -118,6 +119,7 @@ impl TestGroup {
         let outcome = self.apply(Command::ChangeObjects {
             request: context(sequence),
             author: Authorship::Unchecked(None),
+            record: None,
             change: ObjectChange::Create { objects: vec![object], protected: false },
         });
         assert!(matches!(outcome, CommandResult::Request(RequestState::Creating(_))), "{outcome:?}");

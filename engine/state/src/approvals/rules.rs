@@ -379,7 +379,7 @@ impl State {
             C::Rotation(RotationChange::SetRecoveryKeys(change)) => {
                 Some(A::SetRecoveryKeys(change.keys().iter().map(|key| Fingerprint::of(key)).collect()))
             }
-            C::Rotation(_) | C::RetireLabels(..) => None,
+            C::Rotation(_) | C::RetireLabels(..) | C::ReleaseRecords(..) => None,
             // An admission needs an invitation.
             C::Bootstrap(_) | C::Upgrade(_) | C::MarkTerm(_) | C::MarkFormed | C::Admit { .. } => None,
             C::Announce { .. } | C::SetServingRole { .. } | C::SetPriority { .. } | C::SetWeight { .. } => {

@@ -151,7 +151,11 @@ pub enum Command {
         /// Who makes the change, and where.
         author: Authorship,
         change: ObjectChange,
+        /// The audit record of the request, if it is not on disk yet.
+        record: Option<Box<crate::CarriedRecord>>,
     },
+    /// An audit log has this member's carried records up to this entry.
+    ReleaseRecords(MemberId, LogIndex),
     /// The comparison of a compare-and-set failed: its request ends, and the object does not change.
     CompareFailed {
         request: RequestContext,
@@ -350,7 +354,7 @@ pub enum DeletionKind {
 impl Command {
     /// A change to the objects of a partition.
     pub fn of_objects(request: RequestContext, author: Author, change: ObjectChange) -> Self {
-        Self::ChangeObjects { request, author: Authorship::Checked(author), change }
+        Self::ChangeObjects { request, author: Authorship::Checked(author), change, record: None }
     }
 
     /// A change to a PIN of a partition.

@@ -57,6 +57,7 @@ impl fmt::Display for Command {
             Self::ChangeObjects { request, change: ObjectChange::Lease(change), .. } => {
                 write!(f, "Lease {} {change:?}", request.id)
             }
+            Self::ReleaseRecords(member, up_to) => write!(f, "{entry} of {member} up to {up_to}"),
             Self::RenewLease(_, lease) => write!(f, "{entry} {lease}"),
             Self::ExpireLeases(_, leases) => write!(f, "{entry} {}", leases.len()),
             Self::DropEarlierContents(partition) => write!(f, "{entry} {partition}"),

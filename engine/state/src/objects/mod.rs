@@ -83,7 +83,9 @@ impl State {
             }
             (RequestState::Creating(ids), FinalizationResult::Aborted(refusal)) => {
                 self.remove_objects(&ids);
-                (RequestState::Aborted(truncate_refusal(refusal)), ids)
+                let aborted = RequestState::Aborted(truncate_refusal(refusal));
+                self.carried_records.note_abort(id, &aborted);
+                (aborted, ids)
             }
             (RequestState::Removing(ids), FinalizationResult::Done { holders, .. }) => {
                 if !ids.iter().all(|id| self.must_act(*id).is_subset(&holders)) {

@@ -233,7 +233,7 @@ fn narrowing_is_a_revocation_and_reading_more_values_is_a_new_access() {
             Authorship::Scoped(author.clone(), next.applied()),
             ObjectChange::Lease(LeaseChange::Grant(lease, 5000)),
         );
-        request(&mut next, |request| Command::ChangeObjects { request, author: by, change })
+        request(&mut next, |request| Command::ChangeObjects { request, author: by, change, record: None })
             .expect("is granted");
         let before = next.applied();
         manage(&mut next, "default", scope(entries)).expect("is granted");

@@ -23,6 +23,7 @@ use std::fmt;
 /// What the state has gained since level 7. A new field stays empty until the group has its feature.
 struct NewerParts {
     history: History,
+    carried_records: crate::CarriedRecords,
     http_logins: crate::access::http_logins::HttpLogins,
     admissions: crate::access::Admissions,
     suspension: std::sync::Arc<crate::access::suspension::Suspension>,
@@ -51,13 +52,14 @@ keyraft_core::numbered_fields!(stored NewerParts {} optional {
     6 => recorded_uses, 7 => recovery, 8 => tombstones, 9 => operator_limits,
     10 => finality, 11 => deleted, 12 => retirements, 13 => suspension, 14 => former_members,
     15 => admissions, 16 => key_uses, 17 => suspended_operators, 18 => origins, 19 => leases, 20 => earlier,
-    25 => scopes, 26 => http_logins
+    25 => scopes, 26 => http_logins, 27 => carried_records
 });
 
 impl NewerParts {
     fn of(state: &State) -> Self {
         Self {
             history: state.history.clone(),
+            carried_records: state.carried_records.clone(),
             http_logins: state.http_logins.clone(),
             admissions: state.admissions.clone(),
             suspension: state.suspension.clone(),
@@ -86,6 +88,7 @@ impl NewerParts {
         let deleted;
         Self {
             history: state.history,
+            carried_records: state.carried_records,
             http_logins: state.http_logins,
             admissions: state.admissions,
             suspension: state.suspension,
@@ -149,7 +152,7 @@ released_parts! {
         },
         clients: Clients { details, old_keys },
         partitions: Partitions { all: partitions, last: last_partition, placements, grants, protected: _ },
-        retirements: _, origins: _, leases: _, earlier: _, generations: _,
+        retirements: _, origins: _, leases: _, earlier: _, generations: _, carried_records: _,
         pins: PartitionPins { default: default_pins, others: other_pins, old: old_pins },
     },
     1: value(applied), value(group), value(options), map(members), value(next_member), map(invites), map(smks),

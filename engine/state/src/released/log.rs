@@ -110,10 +110,10 @@ log_format! {
     7 LeaveInSync { member, reason } needs Base;
     8 ReserveIds { member, count } needs Base;
     9 CreateObjects(request, objects)
-        as [ChangeObjects { request, author: Unchecked(None), change: Create { objects, protected: false } }] needs Base;
+        as [ChangeObjects { request, record: None, author: Unchecked(None), change: Create { objects, protected: false } }] needs Base;
     10 Finalize { finalizations } needs Base;
     11 Remove(request, objects)
-        as [ChangeObjects { request, author: Unchecked(None), change: Remove { objects, at: UnixMillis(0), kind: Ordinary } }] needs Base;
+        as [ChangeObjects { request, record: None, author: Unchecked(None), change: Remove { objects, at: UnixMillis(0), kind: Ordinary } }] needs Base;
     12 SetOption(option) needs option.feature();
     13 SetPin(role, hash, follows, by)
         as [ChangePin { author: Unchecked(None), role, change: Set { hash, follows, by } }] needs Base;
@@ -122,7 +122,7 @@ log_format! {
     15 ClearPin(who, role)
         as [ChangePin { author: Unchecked(Some(who)), role, change: ClearAttempts }] needs Base;
     16 Replace(request, object)
-        as [ChangeObjects { request, author: Unchecked(None), change: Replace(object) }] needs Base;
+        as [ChangeObjects { request, record: None, author: Unchecked(None), change: Replace(object) }] needs Base;
     17 AddClient(name, tls)
         as [AddClient { name, tls, host_config: None }] needs Base;
     18 RemoveClient { name } needs Base;
@@ -146,7 +146,7 @@ log_format! {
     33 RaiseFeatureLevel(level)
         as [Upgrade(level)] needs Base;
     34 ChangeObjects(request, author, change)
-        as [ChangeObjects { request, author: Checked(author), change }] needs change.feature();
+        as [ChangeObjects { request, record: None, author: Checked(author), change }] needs change.feature();
     35 RecordBackup(point) needs Base;
     36 RecordOrigins(origins) needs Base;
     37 AddReadOnlyOperator(name, tls)
@@ -169,8 +169,13 @@ log_format! {
     52 DropEarlierContents(partition) needs Transactions;
     53 Tokens(change) needs AccessTokens;
     54 ChangeWithinScope(request, author, decided, change)
-        as [ChangeObjects { request, author: Scoped(author, decided), change }] needs Scopes;
-    55 ReleaseIds(ids) needs PreparedCreations;
+        as [ChangeObjects { request, record: None, author: Scoped(author, decided), change }] needs Scopes;
+    55 ChangeWithRecord(request, author, change, record)
+        as [ChangeObjects { request, record: Some(record), author: Checked(author), change }] needs AuditInEntries;
+    56 ChangeWithinScopeWithRecord(request, author, decided, change, record)
+        as [ChangeObjects { request, record: Some(record), author: Scoped(author, decided), change }] needs AuditInEntries;
+    57 ReleaseRecords(member, up_to) needs AuditInEntries;
+    58 ReleaseIds(ids) needs PreparedCreations;
 }
 
 keyraft_core::released_variants! {

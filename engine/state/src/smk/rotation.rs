@@ -95,6 +95,7 @@ impl State {
             || self.kmip_authorities.stored().any(|authority| authority.generation == generation)
             || self.pins.uses_generation(generation)
             || self.has_contents_under(generation)
+            || self.carried_records.uses_generation(generation)
     }
 
     /// True for an old, live generation that neither a member nor the state needs.

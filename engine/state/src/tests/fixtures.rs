@@ -65,7 +65,7 @@ pub(crate) fn remove_objects(request: RequestContext, objects: Vec<ObjectId>) ->
 }
 
 pub(crate) fn change_objects(request: RequestContext, change: ObjectChange) -> Command {
-    Command::ChangeObjects { request, author: Authorship::Unchecked(None), change }
+    Command::ChangeObjects { request, author: Authorship::Unchecked(None), change, record: None }
 }
 
 pub(crate) fn change_pin(who: Option<Principal>, role: Role, change: PinChange) -> Command {
