@@ -79,19 +79,27 @@ impl Quorum {
     /// its primary, whenever the request arrived. So while there is no quorum, a new program does not have to
     /// wait again at every step.
     pub fn quorum_patience(&self, patience: Duration) -> Duration {
+        self.silence().map_or(patience, |silence| limits::QUORUM_WAIT.saturating_sub(silence).min(patience))
+    }
+
+    /// For how long this member has been without a primary. None if it has one.
+    fn silence(&self) -> Option<Duration> {
         if self.cx.has_primary_contact() {
-            return patience;
+            return None;
         }
-        let silent_for =
-            self.silent_since.lock().map(|since| self.cx.clock.now().saturating_duration_since(since));
-        limits::QUORUM_WAIT.saturating_sub(silent_for.unwrap_or_default()).min(patience)
+        let since = *self.silent_since.lock();
+        Some(since.map_or(Duration::ZERO, |since| self.cx.clock.now().saturating_duration_since(since)))
+    }
+
+    async fn wait_for_silence(&self, limit: Duration) {
+        while self.silence() < Some(limit) {
+            tokio::time::sleep(limits::RETRY_PAUSE).await;
+        }
     }
 
     /// Returns once there has been no quorum for [`limits::QUORUM_WAIT`].
     pub async fn wait_until_quorum_is_lost(&self) {
-        while !self.quorum_patience(limits::QUORUM_WAIT).is_zero() {
-            tokio::time::sleep(limits::RETRY_PAUSE).await;
-        }
+        self.wait_for_silence(limits::QUORUM_WAIT).await;
     }
 
     /// Makes a change, unless this member has been without a primary for longer than two elections can explain.
@@ -100,22 +108,13 @@ impl Quorum {
         change: impl Future<Output = ApiResult<T>>,
     ) -> ApiResult<T> {
         let limit = limits::QUORUM_WAIT + 2 * self.cx.consensus.election_time();
-        let is_lost = || {
-            let since = *self.silent_since.lock();
-            since.is_some_and(|since| self.cx.clock.now() >= since + limit) && !self.cx.has_primary_contact()
-        };
-        let loss = async {
-            while !is_lost() {
-                tokio::time::sleep(limits::RETRY_PAUSE).await;
-            }
-        };
-        let (kind, outcome) = if is_lost() {
+        let (kind, outcome) = if self.silence() >= Some(limit) {
             (FailureKind::NoQuorum, "was not made")
         } else {
             tokio::select! {
                 biased;
                 result = change => return result,
-                () = loss => (FailureKind::Deadline, "may still happen"),
+                () = self.wait_for_silence(limit) => (FailureKind::Deadline, "may still happen"),
             }
         };
         let member = self.cx.named(self.cx.me);

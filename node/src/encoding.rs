@@ -55,13 +55,22 @@ impl Encoding {
         decoded.map_err(|error| self.invalid(name, error))
     }
 
-    /// The same for a text that may be too long for a second copy. It ignores all that is not printable ASCII, which
-    /// covers byte order marks and UTF-16.
+    /// Drops all from a text that is not printable ASCII. Editors and PowerShell add a byte order mark, or write UTF-16.
+    pub fn keep_printable(self, text: &mut Vec<u8>) {
+        if self != Self::Raw {
+            text.retain(u8::is_ascii_graphic);
+        }
+    }
+
+    /// Like [`Self::decode`], for a text that may be too long for a second copy. Only what is printable counts.
     pub fn decode_in_place(self, text: &mut Vec<u8>, name: &str) -> Result<()> {
         if self == Self::Raw {
             return Ok(());
         }
-        text.retain(|byte| byte.is_ascii_graphic() && (self, *byte) != (Self::Hex, b':'));
+        self.keep_printable(text);
+        if self == Self::Hex {
+            text.retain(|byte| *byte != b':');
+        }
         let first = if self == Self::Hex && text.starts_with(b"0x") { 2 } else { 0 };
         let (alphabet, mut written) = (if self == Self::Hex { &HEXLOWER_PERMISSIVE } else { &BASE64 }, 0);
         for start in (first..text.len()).step_by(PIECE_BYTES) {

@@ -203,6 +203,8 @@ pub const PROPOSAL_DELAY_MAX: Duration = Duration::from_millis(2);
 pub const EXPECTED_PROPOSAL_WAIT: Duration = Duration::from_millis(1);
 /// How long the leader waits for further entries that can tell the followers of a commit.
 pub const COMMIT_NOTICE_DELAY: Duration = Duration::from_millis(1);
+/// For this long after a follower's request for a caller, the leader tells it of changes of values at once.
+pub const CALLERS_MEMORY: Duration = Duration::from_secs(3);
 /// Applied entries between two snapshots, at least.
 pub const SNAPSHOT_EVERY_ENTRIES: u64 = 20_000;
 

@@ -36,5 +36,6 @@ mod sys; // what clients ask before they work
 mod transit; // transit/
 
 pub use connection::{BODY_MAX_BYTES, Connection};
-pub use member::{Client, Health, Issuing, Jwks, Member, Sender};
+pub use keyraft_protocol::Issuing;
+pub use member::{Client, Health, Jwks, Member, Sender};
 pub use session::Sessions;

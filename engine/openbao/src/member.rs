@@ -2,8 +2,8 @@
 
 use futures::future::BoxFuture;
 use keyraft_client::objects::SendRequest;
-use keyraft_core::domain::{ApplicationName, LoginProof, Name, PartitionId, RingName, TokenText, ValidToken};
-use keyraft_protocol::{Answer, ApiResult, ClientRequest};
+use keyraft_core::domain::{ApplicationName, LoginProof, Name, PartitionId, RingName, ValidToken};
+use keyraft_protocol::{Answer, ApiResult, ClientRequest, Issuing};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,9 +51,6 @@ pub struct Client {
     pub name: ApplicationName,
     pub sender: Sender,
 }
-
-/// The second step of a login. The token counts nowhere until this is awaited.
-pub type Issuing<'a> = BoxFuture<'a, ApiResult<(TokenText, ValidToken)>>;
 
 /// What anybody may know about a member.
 #[derive(Clone, Copy, Debug)]

@@ -44,7 +44,7 @@ pub use access::management::{
     CertificateSource, ClientRow, Enrollment, EnrollmentPurpose, GroupSettings, ManagementRequest,
     NamedMember, QuotaRow,
 };
-pub use access::tokens::TokenRequest;
+pub use access::tokens::{Issuing, TokenRequest};
 pub use access::{
     CertificateReport, Expiry, ExpiryKind, KmipAuthorityRequest, ListedState, SignedTopology, Topology,
     TopologyHint, TopologyMember, TopologyVersion,

@@ -36,8 +36,8 @@ use keyraft_core::events::Event;
 use keyraft_core::{escape, limits};
 use keyraft_policy::{Caller, Guard};
 use keyraft_protocol::{
-    Answer, ApiError, ApiResult, AuditDetails, ClientRequest, FailureKind, ManagementRequest, Request,
-    TokenRequest,
+    Answer, ApiError, ApiResult, AuditDetails, ClientRequest, FailureKind, Issuing, ManagementRequest,
+    Request, TokenRequest,
 };
 use keyraft_state::{Command, RequestContext, State, StoredToken};
 use parking_lot::RwLock;
@@ -61,9 +61,6 @@ use jwt::Jwt;
 const TOKENS_PAGE_MAX: usize = 4096;
 /// The same for bindings, which have up to [`limits::JWT_BINDING_MAX_BYTES`].
 const BINDINGS_PAGE_MAX: usize = 256;
-
-/// The second step of a login. The token counts nowhere until this is awaited.
-type Issuing<'a> = BoxFuture<'a, ApiResult<(TokenText, ValidToken)>>;
 
 /// Checks, issues, renews and revokes access tokens. A refusal of the caller is [`FailureKind::Forbidden`].
 #[derive(derive_new::new)]

@@ -21,6 +21,8 @@ pub struct RingIndex {
     /// All finalized parts of versions.
     parts: BTreeMap<ObjectId, (PartitionId, Arc<Entry>)>,
     rings: BTreeMap<RingKey, IndexedRing>,
+    /// The rings that rotate on a schedule.
+    scheduled: BTreeSet<RingKey>,
     /// The parts that are being created. Their partition is unknown until their entry is applied.
     pending: BTreeMap<ObjectId, (Option<PartitionId>, RingName)>,
     /// Counts the changes of all rings.
@@ -109,6 +111,11 @@ impl RingIndex {
         ring.jwks.take();
         self.changes += 1;
         ring.changed = self.changes;
+        if ring.latest().settings.rotation_seconds == 0 {
+            self.scheduled.remove(&key);
+        } else {
+            self.scheduled.insert(key.clone());
+        }
         if ring.versions.is_empty() {
             self.rings.remove(&key);
         }
@@ -150,6 +157,10 @@ impl RingIndex {
 
     pub fn all(&self) -> impl Iterator<Item = (&RingKey, &IndexedRing)> {
         self.rings.iter()
+    }
+
+    pub fn scheduled(&self) -> impl Iterator<Item = (&RingKey, &IndexedRing)> {
+        self.scheduled.iter().filter_map(|key| self.rings.get_key_value(key))
     }
 }
 
@@ -210,7 +221,7 @@ mod tests {
             |index: &RingIndex| [1, 2, 3, 4].map(|id| index.check_use(ObjectId(id), A::DECRYPT).is_ok());
         let overdue = |index: &RingIndex| {
             [4200, 4201]
-                .map(|seconds| index.all().any(|(_, ring)| ring.is_overdue(UnixMillis(seconds * 1000))))
+                .map(|seconds| index.scheduled().any(|(_, ring)| ring.is_overdue(UnixMillis(seconds * 1000))))
         };
         assert_eq!((decrypts(&index), overdue(&index)), ([false, true, true, true], [false, true]));
         assert_eq!(index.outlines(PartitionId::DEFAULT), [2, 3].map(ObjectId).into());
@@ -218,7 +229,8 @@ mod tests {
 
         add(&mut index, 3, 2, usual);
         assert_eq!((decrypts(&index), overdue(&index)), ([true; 4], [false; 2]));
+        assert!(index.scheduled.is_empty());
         (1..=3).for_each(|id| index.set(ObjectId(id), None));
-        assert!(index.parts.is_empty() && index.rings.is_empty());
+        assert!(index.parts.is_empty() && index.rings.is_empty() && index.scheduled.is_empty());
     }
 }

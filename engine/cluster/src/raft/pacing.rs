@@ -9,7 +9,7 @@
 
 use futures::stream::{Stream, StreamExt};
 use keyraft_core::domain::MemberId;
-use keyraft_core::limits::{APPEND_ENTRIES_MAX, COMMIT_NOTICE_DELAY};
+use keyraft_core::limits::{APPEND_ENTRIES_MAX, CALLERS_MEMORY, COMMIT_NOTICE_DELAY};
 use keyraft_state::Command;
 use keyraft_state::raft::{TypeConfig, command_of, is_routine};
 use openraft::raft::AppendEntriesRequest;
@@ -23,8 +23,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// How much later a follower without callers may learn of a change of values.
 const UNATTENDED_DELAY: Duration = Duration::from_millis(10);
-/// For this long after a caller's request, a follower counts as having callers. An idle watch asks more often.
-const CALLERS_MEMORY: Duration = Duration::from_secs(3);
 
 /// What the requests to all followers share.
 #[derive(Default)]

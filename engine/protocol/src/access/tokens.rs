@@ -2,14 +2,18 @@
 //! [`ManagementChange`](keyraft_core::domain::ManagementChange).
 
 use crate::declaration::{listing, modification, requests, write};
-use crate::{Answer, RequestInfo, Senders};
+use crate::{Answer, ApiResult, RequestInfo, Senders};
 use keyraft_core::domain::Feature::AccessTokens;
 use keyraft_core::domain::{
     AccessToken, Accessor, ApplicationName, BoundRole, Fingerprint, GuardedAction, Name, TokenChange,
-    TokenLife,
+    TokenLife, TokenText, ValidToken,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::pin::Pin;
+
+/// The second step of a login at the HTTP port. The token counts nowhere until this is awaited.
+pub type Issuing<'a> = Pin<Box<dyn Future<Output = ApiResult<(TokenText, ValidToken)>> + Send + 'a>>;
 
 requests! {
     /// A request. The order of the variants is the wire format.

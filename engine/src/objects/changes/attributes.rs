@@ -245,8 +245,8 @@ impl Objects {
             {
                 note_change(&mut content.record, &value, self.cx.clock.unix())?;
             }
-            let (origin, was) = (Origin::Changed(&before), version_of(&before));
-            let is_other_version = version_of(&content.record) != was;
+            let origin = Origin::Changed(&before);
+            let is_other_version = version_of(&content.record) != version_of(&before);
             if is_other_version {
                 let entered =
                     Box::pin(self.names.enter_ring(permit.partition(), &mut content.record, origin));
@@ -261,8 +261,8 @@ impl Objects {
                 // A move checks the names that its objects have, so a new one waits for its turn.
                 condition.get_or_insert_default();
             }
-            if is_other_version && was.is_some() {
-                self.prevent_fallback(permit, object, false).await?;
+            if is_other_version && self.is_changeable(object, false) {
+                self.prevent_fallback(permit, object, &before).await?;
             }
             let generation =
                 self.cx.run_until(swap.until, Box::pin(self.keyring.writable_generation())).await?;

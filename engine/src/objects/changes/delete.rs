@@ -67,12 +67,10 @@ impl Objects {
         let is_forced = kind == DeletionKind::Forced;
         let record = self.record_if_changeable(permit.partition(), object, is_forced);
         // No change of a ring's settings may reach a version between their hand-over and its deletion.
-        let turn = match record.as_ref().and_then(version_of) {
-            Some(_) => Some(Box::pin(self.names.lock()).await?),
-            None => None,
-        };
-        if turn.is_some() {
-            self.prevent_fallback(permit, object, is_forced).await?;
+        let mut turn = None;
+        if let Some(record) = record.filter(|record| version_of(record).is_some()) {
+            turn = Some(Box::pin(self.names.lock()).await?);
+            self.prevent_fallback(permit, object, &record).await?;
         }
         let objects = vec![object];
         let request = self.keyring.request_context(change.request, change.watermark, &objects)?;

@@ -132,9 +132,13 @@ impl Objects {
         object: ObjectId,
         is_forced: bool,
     ) -> Option<AttributeRecord> {
-        let is_refused =
-            !is_forced && self.cx.state.read(|state| state.partitions().placement(object).protected);
-        self.keyring.record(self.cx.active_content(partition, object).filter(|_| !is_refused)?).ok()
+        let content =
+            self.cx.active_content(partition, object).filter(|_| self.is_changeable(object, is_forced));
+        self.keyring.record(content?).ok()
+    }
+
+    pub(super) fn is_changeable(&self, object: ObjectId, is_forced: bool) -> bool {
+        is_forced || !self.cx.state.read(|state| state.partitions().placement(object).protected)
     }
 
     /// Precedes the deletion of an object, and any other change after which it is no version of its ring. Older versions
@@ -143,15 +147,14 @@ impl Objects {
         &'a self,
         permit: &'a Permit<'_>,
         object: ObjectId,
-        is_forced: bool,
+        record: &'a AttributeRecord,
     ) -> BoxFuture<'a, ApiResult<()>> {
         let partition = permit.partition();
         let prevent = async move {
-            let record = self.record_if_changeable(partition, object, is_forced);
-            let Some(version) = record.as_ref().and_then(version_of) else { return Ok(()) };
+            let Some(version) = version_of(record) else { return Ok(()) };
             let Ring { versions, .. } = self.names.ring_of(partition, &version).await?;
             let earlier = versions.iter().rfind(|(other, _)| *other < version);
-            let usage = record.as_ref().map_or(A::ENCRYPT, usage_in_ring);
+            let usage = usage_in_ring(record);
             let disable = earlier.filter(|(_, id)| self.lookup.has_flag(*id, usage)).map(|earlier| {
                 let is_newest = versions.last().is_some_and(|(_, newest)| *newest == object);
                 (earlier, (usage, V::Bool(false)), is_newest.then_some("would take its place"))

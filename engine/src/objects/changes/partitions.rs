@@ -83,7 +83,7 @@ impl Objects {
             if latest.is_some_and(|latest| latest.settings != own.settings) {
                 self.change_on_behalf(permit, *object, RingChange::default().attribute()).await?;
             }
-            self.prevent_fallback(permit, *object, false).await?;
+            self.prevent_fallback(permit, *object, &record).await?;
             if self.names.is_superseded(to, &record, false).await? {
                 self.change_on_behalf(permit, *object, (usage_in_ring(&record), V::Bool(false))).await?;
             }

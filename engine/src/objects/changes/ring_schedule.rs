@@ -48,9 +48,9 @@ fn watch(
     before: &BTreeMap<RingKey, Watched>,
     now: BootTime,
 ) -> BTreeMap<RingKey, Watched> {
-    let watched = rings.all().filter_map(|(key, ring)| {
+    let watched = rings.scheduled().filter_map(|(key, ring)| {
         let period = Duration::from_secs(ring.latest().settings.rotation_seconds);
-        let (object, created) = ring.newest().filter(|_| !period.is_zero())?;
+        let (object, created) = ring.newest()?;
         let (since, not_before) = match before.get(key) {
             Some(same) if same.object == object => (same.since, same.not_before),
             Some(_) => (now, BootTime(now.0 + SHORTEST_PERIOD)),

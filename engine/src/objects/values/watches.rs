@@ -21,10 +21,6 @@ use super::feed::View;
 use super::history::{Event, follows};
 use super::index::page;
 
-/// How often a follower with a waiting call asks the primary, which otherwise takes it for one without callers, and tells
-/// it of changes later.
-const REMINDER_INTERVAL: Duration = Duration::from_millis(1500);
-
 /// A call that waits for changes of data objects.
 pub(super) struct Wait {
     added: watch::Receiver<()>,
@@ -101,7 +97,8 @@ impl Values {
         if left.is_zero() {
             return Ok(false);
         }
-        if self.cx.clock.now() >= wait.asked + REMINDER_INTERVAL {
+        // The primary would otherwise take this member for one without callers, and tell it of changes later.
+        if self.cx.clock.now() >= wait.asked + limits::CALLERS_MEMORY / 2 {
             wait.asked = self.cx.clock.now();
             // Only the request matters, so a change does not wait for its answer.
             tokio::select! {

@@ -52,10 +52,7 @@ impl RingCipher {
         let (max, help) =
             (3 * limits::WHOLE_CIPHERTEXT_MAX_BYTES, "use the output of 'keyraft key-ring encrypt'");
         let mut ciphertext = streams::read_or_advise(self.streams.input.as_deref(), max, help)?;
-        // Editors and PowerShell add a byte order mark, or write UTF-16.
-        if self.encoding != Encoding::Raw {
-            ciphertext.retain(u8::is_ascii_graphic);
-        }
+        self.encoding.keep_printable(&mut ciphertext);
         if !Versioned::is_text(&ciphertext) {
             self.encoding.decode_in_place(&mut ciphertext, "the ciphertext")?;
         }
