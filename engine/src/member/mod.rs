@@ -304,7 +304,7 @@ fn listen_advice(error: &std::io::Error) -> &'static str {
     if crate::transport::is_address_missing(error) {
         return "This machine does not have the address: bring its interface up, or correct member.listen, member.kmip or member.http";
     }
-    "Stop the process that uses the address, or change member.listen and member.advertise"
+    "Stop what uses the address, or change its setting: member.listen with member.advertise, member.kmip or member.http"
 }
 
 fn random<const N: usize>() -> Result<[u8; N], StartError> {

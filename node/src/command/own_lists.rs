@@ -3,7 +3,7 @@
 use super::key::lookup::with_label;
 use super::prelude::*;
 use crate::output::printable;
-use keyraft_protocol::{OwnList, OwnListRequest, Standing};
+use keyraft_protocol::{OwnList, OwnListRequest};
 
 /// Who vouches for a list.
 #[derive(Clone, Copy)]
@@ -32,9 +32,16 @@ pub(crate) async fn warn_if_unconfirmed(client: Requests<'_>, view: CommandOutpu
     if view.json.get("quorum").is_some() {
         return view;
     }
-    let Ok(Standing { unconfirmed: Some(why), .. }) = client.request(typed::standing()).await else {
-        return view;
-    };
+    with_unconfirmed(view, why_unconfirmed(client).await)
+}
+
+/// None if a quorum confirms the member's state, or the member does not say.
+pub(crate) async fn why_unconfirmed(client: Requests<'_>) -> Option<String> {
+    client.request(typed::standing()).await.ok()?.unconfirmed
+}
+
+pub(crate) fn with_unconfirmed(view: CommandOutput, why: Option<String>) -> CommandOutput {
+    let Some(why) = why else { return view };
     eprintln!("warning: no quorum confirms this, so it may lack the latest changes: {}", printable(&why));
     view.with(Vouched { quorum: Some(false) })
 }

@@ -157,6 +157,7 @@ impl Config {
         timings.election_min = duration_or(file.timings.election_min_ms, timings.election_min);
         timings.election_max = duration_or(file.timings.election_max_ms, timings.election_max);
         member.check().map_err(|invalid| explain_setting(invalid, &member))?;
+        check_addresses_differ(&member, metrics)?;
         Ok(Self {
             path: path.to_path_buf(),
             formation: formation_section(dir, file.formation, &member.advertise)?,
@@ -211,6 +212,25 @@ fn ports(dir: &Path, it: &MemberFile) -> Checked<Vec<PortConfig>> {
         ports.push(PortConfig { kind, listen, certificate, names: names.0.clone(), tls12 });
     }
     Ok(ports)
+}
+
+/// The operating system would only say that the address is in use, which points to another process.
+fn check_addresses_differ(member: &MemberConfig<()>, metrics: Option<SocketAddr>) -> Checked<()> {
+    let mut all = vec![("member.listen", member.listen)];
+    all.extend(member.ports.iter().map(|port| (port.kind.setting(), port.listen)));
+    all.extend(metrics.map(|address| ("member.metrics", address)));
+    let covers = |one: SocketAddr, other: SocketAddr| {
+        let is_wildcard = one.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4();
+        one.port() != 0 && (one == other || is_wildcard && one.port() == other.port())
+    };
+    for (index, &(key, address)) in all.iter().enumerate() {
+        let mut earlier = all[..index].iter();
+        if let Some((other, _)) = earlier.find(|(_, it)| covers(*it, address) || covers(address, *it)) {
+            let why = format!("has the port {}, on which {other} listens too", address.port());
+            return Err(config_error(key, why, "give each of them a port of its own"));
+        }
+    }
+    Ok(())
 }
 
 fn check_token(token: &TokenFile) -> Checked<()> {

@@ -161,6 +161,11 @@ fn protected_login_needs_no_pin_source() {
     assert!(parse(&neither).expect_err("is refused").message.contains("'token.pin_file' has no source"));
 }
 
+#[test]
+fn one_port_may_be_used_at_different_addresses() {
+    parse(&with("member", "http", Some("\"127.0.0.2:7400\""))).expect("is valid");
+}
+
 /// Invalid values of the right type: (section, key, value, the key in the error, part of the solution).
 #[test]
 fn invalid_values_are_reported_with_their_key() {
@@ -176,6 +181,9 @@ fn invalid_values_are_reported_with_their_key() {
         ("member", "kmip", "\"5696\"", "member.kmip", "0.0.0.0:5696"),
         ("member", "kmip_names", "['kms:5696']", "member.kmip_names", "without ports"),
         ("member", "http", "\"8200\"", "member.http", "0.0.0.0:8200"),
+        ("member", "http", "\"127.0.0.1:7400\"", "member.http", "a port of its own"),
+        ("member", "kmip", "\"0.0.0.0:7400\"", "member.kmip", "a port of its own"),
+        ("member", "metrics", "\"127.0.0.1:7400\"", "member.metrics", "a port of its own"),
         ("member", "http_names", "['keys:8200']", "member.http_names", "without ports"),
         ("member", "metrics", "\"9464\"", "member.metrics", "127.0.0.1:9464"),
         ("member", "advertise", "\"a\"", "member.advertise", "192.0.2.7:7400"),

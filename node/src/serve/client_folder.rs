@@ -36,7 +36,7 @@ fn addresses(topology: &Topology) -> Vec<&str> {
 }
 
 /// The members and the CA as a member knows them, which may be out of date.
-async fn local_topology(client: Requests<'_>) -> Result<Topology> {
+pub(crate) async fn local_topology(client: Requests<'_>) -> Result<Topology> {
     let signed = client.request(typed::topology(None)).await?;
     // The connection has authenticated the signer.
     codec::decode(&signed.body, limits::TOPOLOGY_MAX_BYTES)

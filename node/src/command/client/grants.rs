@@ -64,7 +64,8 @@ pub(crate) async fn set_role(
         }
         None => client.set_role(who, partition, role).await?,
     }
-    Ok(changed_grants(who, partition, &before, &client.partition_rows().await?))
+    let view = changed_grants(who, partition, &before, &client.partition_rows().await?);
+    Ok(allow.with_notes(client, partition, view).await)
 }
 
 /// What a client has after `client grant` or `client revoke` in the partition `changed`.

@@ -14,9 +14,10 @@ mod grants; // the roles and the quotas of clients
 pub(crate) mod http_logins; // access tokens and JWT bindings
 mod scope; // `--allow`
 
+use super::own_lists::{why_unconfirmed, with_unconfirmed};
 use super::prelude::*;
 use crate::encoding::authority_pem_with;
-use crate::serve::client_folder::committed_topology;
+use crate::serve::client_folder::{committed_topology, local_topology};
 use enrollment::{CertificateOptions, ClientAdd, Folder, add_or_replace, certificates_pem};
 use grants::{QuotaCommand, list_all, set_role, show_one};
 use keyraft_client::config::ClientFile;
@@ -109,7 +110,7 @@ pub enum ClientCommand {
     },
     /// Print the current authority.pem, for applications that cannot keep a cache of the list of members
     Authority {
-        /// Print only the CA of the KMIP and HTTP ports
+        /// Print only the CA of the KMIP and HTTP ports. That needs no quorum
         #[arg(long, visible_alias = "http")]
         kmip: bool,
     },
@@ -216,7 +217,10 @@ impl Action for ClientCommand {
 
     async fn run(&self, client: Requests<'_>, global: &Global) -> Result<CommandOutput> {
         match self {
-            Self::Add(options) => add_or_replace(client, options).await,
+            Self::Add(options) => match (add_or_replace(client, options).await?, &options.partition) {
+                (view, Some(partition)) => Ok(options.allow.with_notes(client, partition, view).await),
+                (view, None) => Ok(view),
+            },
             Self::Renew { name, out, overlap, kmip, options } => {
                 let folder = Folder { name, out, is_for_kmip: *kmip, is_plain: false, options };
                 folder.enroll(client, EnrollmentPurpose::Renew { overlap_seconds: *overlap }).await
@@ -295,14 +299,31 @@ async fn resume(client: Requests<'_>, who: Option<&Principal>) -> Result<Command
     }))
 }
 
+/// An application trusts the members in the whole file, so that must not come from a member that has missed a removal.
 async fn authority(client: Requests<'_>, only_kmip: bool) -> Result<CommandOutput> {
-    let (topology, kmip) = (committed_topology(client).await?, client.kmip_authorities().await?);
+    let unconfirmed = if only_kmip { why_unconfirmed(client).await } else { None };
+    let topology = match unconfirmed {
+        Some(_) => local_topology(client).await?,
+        None => committed_topology(client).await.map_err(|mut problem| {
+            if problem.exit == Exit::TryAgain && !only_kmip {
+                problem.help =
+                    "a quorum has to confirm that the file lists no removed member: see 'keyraft status'. \
+                                --kmip and --http need none"
+                        .into();
+            }
+            problem
+        })?,
+    };
+    let kmip = client.kmip_authorities().await?;
     let pem = match only_kmip {
         true if kmip.is_empty() => certificates_pem(&[topology.authority]),
         true => certificates_pem(&kmip),
         false => authority_pem_with(&topology, &kmip),
     };
-    Ok(CommandOutput::new(pem.trim_end(), Authority { authority: pem.clone() }))
+    Ok(with_unconfirmed(
+        CommandOutput::new(pem.trim_end(), Authority { authority: pem.clone() }),
+        unconfirmed,
+    ))
 }
 
 /// `client config`: a client.toml with one group.

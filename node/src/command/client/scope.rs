@@ -1,7 +1,8 @@
 //! The option `--allow` of `client add` and `client grant`.
 
 use crate::command::prelude::*;
-use keyraft_core::domain::{ClientRole, GrantScope};
+use keyraft_client::objects::rings;
+use keyraft_core::domain::{ClientRole, GrantScope, ScopeKind};
 
 /// What a grant names.
 #[derive(Debug, Default, Args)]
@@ -27,5 +28,31 @@ impl Allow {
             GrantScope::parse(&self.allow).map_err(|why| CommandError::usage(why, "correct --allow"))?;
         let checked = scope.iter().try_for_each(|scope| scope.check_role(role));
         checked.map(|()| scope).map_err(|why| CommandError::usage(why, "use --role officer"))
+    }
+
+    /// Notes each `key:NAME` that may mean a ring. The grant is made, so a search that fails only costs the note.
+    pub(super) async fn with_notes(
+        &self,
+        client: Requests<'_>,
+        partition: &Name,
+        mut view: CommandOutput,
+    ) -> CommandOutput {
+        let has_keys = self.allow.iter().any(|entry| entry.starts_with("key:"));
+        let Some(scope) = GrantScope::parse(&self.allow).ok().flatten().filter(|_| has_keys) else {
+            return view;
+        };
+        let search = async {
+            let objects = client.in_partition(partition).await?.objects()?;
+            rings::list(&objects).await
+        };
+        for ring in search.await.unwrap_or_default() {
+            let name = ring.name.as_str();
+            if scope.names(ScopeKind::Key, name) && !scope.names(ScopeKind::Ring, name) {
+                view.text += &format!(
+                    "\nnote: key:{name} allows nothing with the key ring '{name}'. For that, write ring:{name}"
+                );
+            }
+        }
+        view
     }
 }
