@@ -1,6 +1,7 @@
 //! Three local etcd members, and the required calls of their gRPC interface. The messages are defined here,
 //! so that no protocol files have to be compiled. `()` is a message of which no field is used.
 
+use crate::Options;
 use crate::etcd_tls::{self, Connector};
 use crate::load::RecoveryTimes;
 use crate::members::{Process, TempDirectory, check_time_limit};
@@ -11,7 +12,7 @@ use keyraft_node::demo::free_ports;
 use keyraft_node::exit::{CommandError, Exit};
 use prost::Message;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -280,37 +281,18 @@ pub struct Etcd {
     // Dropped before the directory, so that the processes end first.
     members: Vec<Member>,
     _folder: TempDirectory,
-    tls: Option<Connector>,
+    tls: Connector,
     /// The version of etcd.
     pub version: String,
 }
 
 impl Etcd {
-    /// Starts them with additional arguments, and waits for a leader.
-    pub async fn form(
-        program: &Path,
-        parent: &Path,
-        name: &str,
-        extra_arguments: &[&str],
-    ) -> Result<Self, CommandError> {
-        Self::form_in(program, TempDirectory::new(parent, name, false)?, extra_arguments, None).await
-    }
-
-    /// Starts them with mutual TLS on all connections, as keyraft has it.
-    pub async fn form_with_tls(program: &Path, parent: &Path) -> Result<Self, CommandError> {
-        let dir = TempDirectory::new(parent, "etcd-tls", false)?;
-        let (arguments, tls) = etcd_tls::prepare(dir.path()).map_err(CommandError::unexpected)?;
-        Self::form_in(program, dir, &Vec::from_iter(arguments.iter().map(String::as_str)), Some(tls)).await
-    }
-
-    async fn form_in(
-        program: &Path,
-        dir: TempDirectory,
-        extra_arguments: &[&str],
-        tls: Option<Connector>,
-    ) -> Result<Self, CommandError> {
-        let (ports, scheme) = (free_ports(6)?, if tls.is_some() { "https" } else { "http" });
-        let url = |port: u16| format!("{scheme}://127.0.0.1:{port}");
+    /// Starts them with additional arguments, and waits for a leader. All connections have mutual TLS, as keyraft's do.
+    pub async fn form(options: &Options, name: &str, extra_arguments: &[&str]) -> Result<Self, CommandError> {
+        let dir = TempDirectory::new(&options.dir, name, false)?;
+        let (tls_arguments, tls) = etcd_tls::prepare(dir.path()).map_err(CommandError::unexpected)?;
+        let ports = free_ports(9)?;
+        let url = |port: u16| format!("https://127.0.0.1:{port}");
         let cluster: Vec<String> = (0..3).map(|i| format!("e{i}={}", url(ports[i]))).collect();
         let cluster = cluster.join(",");
         let mut members = Vec::new();
@@ -320,13 +302,17 @@ impl Etcd {
             let arguments = ["--name", &format!("e{index}"), "--data-dir", &data];
             let peers = ["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer];
             let clients = ["--listen-client-urls", &client, "--advertise-client-urls", &client];
+            // On a port that also has the HTTP routes, etcd would serve gRPC with Go's slower HTTP/2 server.
+            let http = ["--listen-client-http-urls", &url(ports[6 + index])];
             let cluster = ["--initial-cluster", &cluster, "--initial-cluster-state", "new"];
             let log = ["--logger", "zap", "--log-level", "error"];
-            let arguments = [&arguments[..], &peers, &clients, &cluster, &log, extra_arguments].concat();
-            let arguments = arguments.into_iter().map(str::to_string).collect();
+            let arguments =
+                [&arguments[..], &peers, &clients, &http, &cluster, &log, extra_arguments].concat();
+            let arguments = arguments.into_iter().map(str::to_string).chain(tls_arguments.clone()).collect();
             members.push(Member { arguments, url: client, process: None });
         }
-        let mut etcd = Self { program: program.into(), members, _folder: dir, tls, version: String::new() };
+        let mut etcd =
+            Self { program: options.etcd.clone(), members, _folder: dir, tls, version: String::new() };
         for index in 0..3 {
             etcd.start(index)?;
         }
@@ -342,7 +328,7 @@ impl Etcd {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let child = command.spawn().map_err(|e| {
             let what = format!("cannot start {}: {e}", self.program.display());
-            CommandError::new(Exit::NotFound, what, "install etcd with: apt-get install etcd-server")
+            CommandError::new(Exit::NotFound, what, "install etcd with: make deps-bench")
         })?;
         self.members[index].process = Some(Process(child));
         Ok(())
@@ -369,21 +355,12 @@ impl Etcd {
         running.map(|process| crate::members::processor_time(process.0.id())).collect()
     }
 
-    /// True if its connections are encrypted.
-    pub fn has_tls(&self) -> bool {
-        self.tls.is_some()
-    }
-
     /// A client of a member.
     pub fn connect(&self, index: usize) -> BoxFuture<'static, Result<Client, CommandError>> {
         let (url, tls) = (self.members[index].url.clone(), self.tls.clone());
         Box::pin(async move {
             let endpoint = Endpoint::from_shared(url).map_err(etcd_error)?;
-            let channel = match tls {
-                Some(tls) => endpoint.connect_with_connector(tls).await,
-                None => endpoint.tcp_nodelay(true).connect().await,
-            };
-            channel.map(Client).map_err(etcd_error)
+            endpoint.connect_with_connector(tls).await.map(Client).map_err(etcd_error)
         })
     }
 

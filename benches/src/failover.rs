@@ -28,8 +28,8 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     let rounds = if options.quick { 3 } else { 10 };
     print_progress("failover: starting three members, and twice three of etcd's");
     let mut group = Group::form(options, "embedded", 3).await?;
-    let mut plain = Etcd::form(&options.etcd, &options.dir, "etcd", &[]).await?;
-    let mut tuned = Etcd::form(&options.etcd, &options.dir, "tuned", &TUNED).await?;
+    let mut plain = Etcd::form(options, "etcd", &[]).await?;
+    let mut tuned = Etcd::form(options, "tuned", &TUNED).await?;
     let mut kills: [RecoveryTimes; 3] = Default::default();
     let mut moves: [RecoveryTimes; 3] = Default::default();
     for round in 1..=rounds {

@@ -27,6 +27,13 @@ pub struct Goal {
 static GOALS: Mutex<Vec<Goal>> = Mutex::new(Vec::new());
 
 impl Goal {
+    /// The goal of being `least` times as fast as the other side. `rate` and `ratio` are keyraft's.
+    pub fn of_ratio(what: String, rate: &str, other_side: String, ratio: f64, least: f64) -> Self {
+        let (measured, checks) = (format!("{rate}: {ratio:.2}"), vec![(ratio, Limit::AtLeast(least))]);
+        // Goals are kept until the program ends.
+        Self { what, measured, other_side, goal: format!("a ratio of at least {least}").leak(), checks }
+    }
+
     /// Adds the goal to the table that [`print()`] prints at the end of the run.
     pub fn record(self) {
         GOALS.lock().expect("nothing panics under this lock").push(self);

@@ -59,11 +59,11 @@ struct Options {
     /// Directory with the keyraft and libkeyraft_pkcs11.so to measure [default: that of 'make bench-programs']
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
-    /// Path of OpenBao's program [default: the one that 'make deps-bench' installs]
-    #[arg(long)]
-    bao: Option<PathBuf>,
-    /// Path of etcd
-    #[arg(long, default_value = "etcd")]
+    /// Path of OpenBao's program, which 'make deps-bench' installs
+    #[arg(long, default_value_os_t = programs::tool("python/bin/bao"))]
+    bao: PathBuf,
+    /// Path of etcd 3.5 or later, which 'make deps-bench' installs
+    #[arg(long, env = "KEYRAFT_BENCH_ETCD", default_value_os_t = programs::tool("etcd/usr/bin/etcd"))]
     etcd: PathBuf,
     /// Path of SoftHSM's library
     #[arg(long, default_value = "/usr/lib/softhsm/libsofthsm2.so")]
@@ -291,7 +291,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "needs etcd, and the programs in KEYRAFT_BENCH_PROGRAMS"]
+    #[ignore = "needs etcd in KEYRAFT_BENCH_ETCD, and the programs in KEYRAFT_BENCH_PROGRAMS"]
     async fn quick_comparison_of_values_gets_only_right_answers() {
         let options = Options::parse_from(["keyraft-bench", "--quick"]);
         values::run(&options).await.expect("runs");

@@ -42,6 +42,11 @@ pub fn module() -> PathBuf {
     measured_file(MODULE)
 }
 
+/// A program that dev/deps.sh installs in the target directory.
+pub fn tool(path: &str) -> PathBuf {
+    own_path().unwrap_or_default().with_file_name("../tools").join(path)
+}
+
 fn measured_file(name: &str) -> PathBuf {
     match std::env::var_os(DIRECTORY) {
         Some(dir) => Path::new(&dir).join(name),

@@ -15,8 +15,6 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Where dev/deps.sh installs the program, from the directory of this one.
-const INSTALLED: &str = "../tools/python/bin/bao";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The servers. They end and their directory is deleted when this is dropped.
@@ -34,10 +32,9 @@ pub struct Cluster {
 impl Cluster {
     /// Starts the servers, and creates the callers' keys and secret.
     pub async fn form(options: &Options) -> Fallible<Self> {
-        let installed = keyraft_node::process::own_path()?.with_file_name(INSTALLED);
         let dir = TempDirectory::new(&options.dir, "openbao", options.log.is_some())?;
         let mut cluster = Self {
-            program: options.bao.clone().unwrap_or(installed),
+            program: options.bao.clone(),
             servers: Default::default(),
             tls: CertificateFiles::create(dir.path())?,
             dir,

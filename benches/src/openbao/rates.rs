@@ -4,7 +4,7 @@
 use super::target::Routing;
 use super::{CALLERS, Systems};
 use crate::application::{Application, Call, Length, Side, Summary};
-use crate::goals::{Goal, Limit};
+use crate::goals::Goal;
 use crate::load::median;
 use crate::members::processor_time;
 use crate::table::{self, print_progress};
@@ -15,8 +15,8 @@ use std::time::Duration;
 pub struct Comparison {
     title: &'static str,
     rounds: usize,
-    /// Each with its least ratio, and that in words.
-    goals: [(Call, f64, &'static str); 4],
+    /// Each with its least ratios, for one caller and for [`CALLERS`].
+    goals: [(Call, [f64; 2]); 4],
 }
 
 /// keyraft through its module.
@@ -24,23 +24,17 @@ pub const MODULE: Comparison = Comparison {
     title: "Beside OpenBao",
     rounds: 9,
     goals: [
-        (Call::ECDSA, 3.5, "at least 3.5 times OpenBao"),
-        (Call::HMAC, 6.0, "at least 6 times OpenBao"),
-        (Call::GCM, 6.0, "at least 6 times OpenBao"),
-        (Call::Create, 3.5, "at least 3.5 times OpenBao"),
+        (Call::ECDSA, [6.0, 3.5]),
+        (Call::HMAC, [10.0, 7.0]),
+        (Call::GCM, [10.0, 7.0]),
+        (Call::Create, [3.5, 3.5]),
     ],
 };
-const TWICE: &str = "over HTTP, at least twice OpenBao";
 /// The same requests to both.
 pub const HTTP: Comparison = Comparison {
     title: "Over HTTP, beside OpenBao",
     rounds: 5,
-    goals: [
-        (Call::ECDSA, 2.0, TWICE),
-        (Call::GCM, 2.0, TWICE),
-        (Call::Read, 2.0, TWICE),
-        (Call::Write, 2.0, TWICE),
-    ],
+    goals: [(Call::ECDSA, [3.0; 2]), (Call::GCM, [3.0; 2]), (Call::Read, [3.0; 2]), (Call::Write, [3.0; 2])],
 };
 /// After a round, followers and garbage collectors finish their work before the other system is measured.
 const SETTLING_TIME: Duration = Duration::from_millis(100);
@@ -50,22 +44,16 @@ pub async fn run(options: &Options, systems: &Systems, comparison: &Comparison) 
     let (rounds, millis) = if options.quick { (3, 300) } else { (comparison.rounds, 1_000) };
     let length = Length::Time(Duration::from_millis(millis));
     let mut rows = Vec::new();
-    for (call, limit, goal) in comparison.goals {
-        for callers in [1, CALLERS] {
+    for (call, ratios) in comparison.goals {
+        for (callers, least) in [1, CALLERS].into_iter().zip(ratios) {
             let what = format!("{}, callers: {callers}", call.name());
             print_progress(&what);
             let all = compare(systems, call, callers, length, rounds).await?;
             let [keyraft, active, spread] = &all;
             let better = if keyraft.ratio_to(active) <= keyraft.ratio_to(spread) { active } else { spread };
-            let ratio = keyraft.ratio_to(better);
-            Goal {
-                what,
-                measured: format!("{}/s: {ratio:.2}", keyraft.rate()),
-                other_side: format!("{}: {}/s", better.name, better.rate()),
-                goal,
-                checks: vec![(ratio, Limit::AtLeast(limit))],
-            }
-            .record();
+            let (what, rate) = (format!("{}: {what}", comparison.title), format!("{}/s", keyraft.rate()));
+            let other_side = format!("{}: {}/s", better.name, better.rate());
+            Goal::of_ratio(what, &rate, other_side, keyraft.ratio_to(better), least).record();
             rows.extend(
                 all.iter()
                     .map(|series| [vec![call.name(), callers.to_string()], series.cells(keyraft)].concat()),

@@ -1,23 +1,23 @@
 //! Puts, gets, transactions, locks and watches of values through the library compared with etcd's, in alternating rounds.
+//! Ratios and goals count the better of two ways to connect to etcd.
 
 mod store; // keyraft or etcd, and the check of its answers
 mod watchers; // the delay from a put to its watchers
 
 use crate::Options;
-use crate::etcd::Etcd;
-use crate::goals::{Goal, Limit};
+use crate::goals::Goal;
 use crate::load::{Round, median};
 use crate::members::{processor_time, used_since};
 use crate::table::{self, print_progress};
 use keyraft_node::exit::CommandError;
 use std::time::Duration;
-use store::{CALLERS_MAX, Operation, Store, VALUE_BYTES};
+use store::{CALLERS_MAX, Connections, Operation, Store, VALUE_BYTES};
 use watchers::WATCHERS;
 
 /// The pause after a round. Both systems defer writes for up to 100 ms, and these must not fall into the next round.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The position of the store that the others are compared with: etcd with TLS.
-const REFERENCE: usize = 1;
+/// The threads of an application under load.
+const CALLERS: usize = 8;
 
 /// One table of the result.
 struct Case {
@@ -26,27 +26,28 @@ struct Case {
     callers: usize,
     /// The calls of one round. A fixed time would give the faster store more names.
     calls: usize,
-    /// True if it has to be at least as fast as etcd.
-    has_goal: bool,
+    /// The least ratio to etcd.
+    goal: Option<f64>,
 }
 
 /// The gets follow the writes, whose contents they check.
-fn cases() -> [Case; 13] {
-    let case = |what, operation, callers, calls, has_goal| Case { what, operation, callers, calls, has_goal };
+fn cases() -> [Case; 14] {
+    let case = |what, operation, callers, calls, goal| Case { what, operation, callers, calls, goal };
     [
-        case("puts", Operation::Put, CALLERS_MAX, 3_000, true),
-        case("puts", Operation::Put, 1, 600, true),
-        case("transactions of two puts", Operation::PutTwo, CALLERS_MAX, 2_000, true),
-        case("transactions of two puts", Operation::PutTwo, 1, 600, true),
-        case("linearizable gets", Operation::Get, CALLERS_MAX, 8_000, true),
-        case("linearizable gets", Operation::Get, 1, 2_000, false),
-        case("local gets", Operation::LocalGet, CALLERS_MAX, 8_000, false),
-        case("local gets", Operation::LocalGet, 1, 2_000, false),
-        case("lock hand-overs", Operation::Lock, CALLERS_MAX, 160, true),
-        case("lock hand-overs", Operation::Lock, 2, 40, true),
-        case("locks and releases without a wait", Operation::Lock, 1, 300, false),
-        case("from a put to 100 watchers in one program", Operation::Watch(1), 1, 50, true),
-        case("from a put to 100 watchers in 100 programs", Operation::Watch(WATCHERS), 1, 50, true),
+        case("puts", Operation::Put, CALLERS_MAX, 8_000, Some(2.0)),
+        case("puts", Operation::Put, CALLERS, 3_000, Some(2.0)),
+        case("puts", Operation::Put, 1, 600, Some(1.2)),
+        case("transactions of two puts", Operation::PutTwo, CALLERS, 2_000, Some(1.0)),
+        case("transactions of two puts", Operation::PutTwo, 1, 600, Some(1.0)),
+        case("linearizable gets", Operation::Get, CALLERS, 8_000, Some(1.0)),
+        case("linearizable gets", Operation::Get, 1, 2_000, None),
+        case("local gets", Operation::LocalGet, CALLERS, 8_000, None),
+        case("local gets", Operation::LocalGet, 1, 2_000, None),
+        case("lock hand-overs", Operation::Lock, CALLERS, 160, Some(1.0)),
+        case("lock hand-overs", Operation::Lock, 2, 40, Some(1.0)),
+        case("locks and releases without a wait", Operation::Lock, 1, 300, None),
+        case("from a put to 100 watchers in one program", Operation::Watch(1), 1, 50, Some(1.0)),
+        case("from a put to 100 watchers in 100 programs", Operation::Watch(WATCHERS), 1, 50, Some(1.0)),
     ]
 }
 
@@ -56,8 +57,8 @@ pub async fn run(options: &Options) -> Result<(), CommandError> {
     print_progress(format!("values: starting three members and twice three of etcd's, with {names} values"));
     let stores = [
         Store::keyraft(options).await?,
-        Store::etcd(Etcd::form_with_tls(&options.etcd, &options.dir).await?).await?,
-        Store::etcd(Etcd::form(&options.etcd, &options.dir, "plain", &[]).await?).await?,
+        Store::etcd(options, Connections::OneEach).await?,
+        Store::etcd(options, Connections::Shared).await?,
     ];
     for store in &stores {
         store.round(Operation::Create, CALLERS_MAX, names).await?;
@@ -112,8 +113,10 @@ impl Series {
     }
 }
 
-fn report(case: &Case, calls: usize, stores: &[Store], series: &[Series]) {
-    let (reference, rounds) = (&series[REFERENCE], series[REFERENCE].rounds.len());
+fn report(case: &Case, calls: usize, stores: &[Store], series: &[Series; 3]) {
+    let [keyraft, each, shared] = series;
+    let better = if keyraft.ratio_to(each) <= keyraft.ratio_to(shared) { 1 } else { 2 };
+    let (reference, rounds) = (&series[better], keyraft.rounds.len());
     // The rate of a round of watches is the inverse of its mean delay.
     let show = |rate: f64| match case.operation {
         Operation::Watch(_) => table::millis(Duration::from_secs_f64(rate.recip())),
@@ -140,15 +143,8 @@ fn report(case: &Case, calls: usize, stores: &[Store], series: &[Series]) {
         &["what", "median", "p50", "p99", used, "each round", "ratio"],
         &stores.iter().zip(series).map(row).collect::<Vec<_>>(),
     );
-    if case.has_goal {
-        let ratio = series[0].ratio_to(reference);
-        Goal {
-            what,
-            measured: format!("{}: {ratio:.2}", rate(&series[0])),
-            other_side: format!("etcd: {}", rate(reference)),
-            goal: "at least 1.0",
-            checks: vec![(ratio, Limit::AtLeast(1.0))],
-        }
-        .record();
+    if let Some(least) = case.goal {
+        let other_side = format!("{}: {}", stores[better].name, rate(reference));
+        Goal::of_ratio(what, &rate(keyraft), other_side, keyraft.ratio_to(reference), least).record();
     }
 }

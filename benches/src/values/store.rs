@@ -5,6 +5,7 @@ use crate::Options;
 use crate::etcd::{self, Etcd};
 use crate::load::{self, Round};
 use crate::members::{Group, PIN, STEP_LIMIT};
+use futures::future::try_join_all;
 use keyraft::{ConnectOptions, Values};
 use keyraft_node::exit::CommandError;
 use std::cell::RefCell;
@@ -14,7 +15,7 @@ use std::time::Duration;
 /// Length of a value.
 pub const VALUE_BYTES: usize = 1024;
 /// The most concurrent callers.
-pub const CALLERS_MAX: usize = 8;
+pub const CALLERS_MAX: usize = 64;
 /// The step from one existing name to the next. It is a prime above any number of names, so every name gets its turn.
 const STRIDE: u64 = 2_654_435_761;
 
@@ -42,10 +43,19 @@ pub enum Operation {
     Watch(usize),
 }
 
+/// How etcd's callers reach its leader. Which is faster depends on the call, and on the number of callers.
+#[derive(Clone, Copy)]
+pub enum Connections {
+    /// The callers' thread writes and reads them, which spares each call a change of threads.
+    OneEach,
+    /// As in etcd's own client, and in keyraft's library, other threads write and read it.
+    Shared,
+}
+
 enum Members {
     /// The callers share one handle, which selects the members and has a pool of connections.
     Keyraft { group: Group, values: Values, client_file: PathBuf, watching: RefCell<Vec<Values>> },
-    /// Each caller has a connection of its own to the leader, and a lease for its locks.
+    /// Each caller has a client of the leader, and a lease for its locks.
     Etcd {
         etcd: Etcd,
         leader: usize,
@@ -73,15 +83,22 @@ impl Store {
         Ok(Self { name: "keyraft".into(), members, model: RefCell::default() })
     }
 
-    /// etcd, with or without TLS.
-    pub async fn etcd(etcd: Etcd) -> Result<Self, CommandError> {
-        let (leader, mut clients, mut leases) = (etcd.leader().await?, Vec::new(), Vec::new());
-        for _ in 0..CALLERS_MAX {
-            let client = etcd.connect(leader).await?;
+    /// etcd for callers that have a certificate.
+    pub async fn etcd(options: &Options, connections: Connections) -> Result<Self, CommandError> {
+        let (folder, how) = match connections {
+            Connections::OneEach => ("etcd-each", "a connection for each caller"),
+            Connections::Shared => ("etcd-shared", "one shared connection"),
+        };
+        let etcd = Etcd::form(options, folder, &[]).await?;
+        let (leader, mut leases) = (etcd.leader().await?, Vec::new());
+        let clients = match connections {
+            Connections::OneEach => try_join_all((0..CALLERS_MAX).map(|_| etcd.connect(leader))).await?,
+            Connections::Shared => vec![etcd.connect_in_background(leader).await?; CALLERS_MAX],
+        };
+        for client in &clients {
             leases.push(client.grant_lease(LOCK_LIFE).await?);
-            clients.push(client);
         }
-        let name = format!("etcd {}{}", etcd.version, if etcd.has_tls() { "" } else { " without TLS" });
+        let name = format!("etcd {}, {how}", etcd.version);
         Ok(Self {
             name,
             members: Members::Etcd { etcd, leader, clients, leases, watching: RefCell::default() },
