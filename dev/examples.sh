@@ -3,6 +3,9 @@
 # Arguments: the directory of the built examples, and the program `keyraft`.
 set -euo pipefail
 [[ $# -eq 2 ]] || { echo "usage: dev/examples.sh EXAMPLES PROGRAM" >&2; exit 2; }
+wait_seconds=120
+# shellcheck source=dev/wait.sh
+source "$(dirname "$0")/wait.sh"
 examples=$(realpath "$1")
 program=$(realpath "$2")
 work=$(mktemp -d /tmp/keyraft-examples.XXXXXX)
@@ -30,14 +33,10 @@ fail() {
     exit 1
 }
 
-wait_until() {
-    local end=$((SECONDS + 120)) name
-    until "$@" >/dev/null 2>&1; do
-        ((SECONDS < end)) || fail "still fails: $*"
-        for name in "${!workers[@]}"; do
-            kill -0 "${workers[$name]}" 2>/dev/null || fail "the workload $name has failed"
-        done
-        sleep 0.1
+check_processes() {
+    local name
+    for name in "${!workers[@]}"; do
+        kill -0 "${workers[$name]}" 2>/dev/null || fail "the workload $name has failed"
     done
 }
 

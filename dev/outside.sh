@@ -8,6 +8,9 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 [[ $(id -u) -eq 0 ]] || { echo "dev/outside.sh: run this as root" >&2; exit 1; }
 
+wait_seconds=90
+# shellcheck source=dev/wait.sh
+source dev/wait.sh
 checkout=$PWD
 commit=$(git rev-parse HEAD)
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/outside-build")
@@ -106,13 +109,8 @@ keyraft() {
     "$work/installed/bin/keyraft" --socket disk/data/keyraft.sock "$@"
 }
 
-wait_until() {
-    for _ in {1..600}; do
-        if "$@" >/dev/null 2>&1; then return; fi
-        kill -0 "$member" 2>/dev/null || fail "the member has ended"
-        sleep 0.1
-    done
-    fail "still fails: $*"
+check_processes() {
+    kill -0 "$member" 2>/dev/null || fail "the member has ended"
 }
 
 # Runs the member in a process group of its own, and waits until it serves.

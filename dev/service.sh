@@ -6,6 +6,9 @@ set -euo pipefail
 [[ $# -eq 1 ]] || { echo "usage: dev/service.sh EXAMPLES" >&2; exit 2; }
 # The bridge and the names of the namespaces end with this process.
 [[ -n ${KEYRAFT_IN_NAMESPACE:-} ]] || KEYRAFT_IN_NAMESPACE=1 exec unshare --net --mount "$0" "$@"
+wait_seconds=180
+# shellcheck source=dev/wait.sh
+source "$(dirname "$0")/wait.sh"
 examples=$(realpath "$1")
 work=$(mktemp -d /tmp/keyraft-service.XXXXXX)
 cd "$work"
@@ -31,14 +34,10 @@ fail() {
     exit 1
 }
 
-wait_until() {
-    local end=$((SECONDS + 180)) copy
-    until "$@" >/dev/null 2>&1; do
-        ((SECONDS < end)) || fail "still fails: $*"
-        for copy in "${!running[@]}"; do
-            kill -0 "${running[$copy]}" 2>/dev/null || fail "copy $copy has ended"
-        done
-        sleep 0.2
+check_processes() {
+    local copy
+    for copy in "${!running[@]}"; do
+        kill -0 "${running[$copy]}" 2>/dev/null || fail "copy $copy has ended"
     done
 }
 
