@@ -17,6 +17,7 @@ use keyraft_tests::test_application::{self, TestApplication};
 use keyraft_tests::{Group, eventually};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use tokio::sync::watch;
 
 /// A program and a module.
 struct Build {
@@ -98,6 +99,34 @@ async fn wait_for_signatures(applications: &mut [TestApplication]) {
     }
 }
 
+/// Replaces one value and reads it back, until the receiver of the count of these rounds is dropped. Any error ends the task.
+fn start_puts(config: &Path) -> (watch::Receiver<u64>, tokio::task::JoinHandle<()>) {
+    let options = keyraft::ConnectOptions::from_file(config).expect("is read");
+    let values = keyraft::Group::connect_with(options.pin(PIN)).expect("connects").values();
+    let (count, rounds) = watch::channel(0_u64);
+    let task = tokio::spawn(async move {
+        let (mut round, mut last) = (0_u64, None);
+        while count.send(round).is_ok() {
+            round += 1;
+            let content = round.to_string();
+            // With the condition, a put that is applied twice fails, and so does the one after a lost put.
+            let put = match last {
+                Some(revision) => values.put_if("counter", &content, revision).await,
+                None => values.put_if_absent("counter", &content).await,
+            };
+            last = Some(put.expect("no put fails"));
+            let value = values.get("counter").await.expect("no get fails").expect("exists");
+            assert_eq!((Some(value.revision()), value.data()), (last, content.as_bytes()));
+        }
+    });
+    (rounds, task)
+}
+
+async fn wait_for_put(rounds: &mut watch::Receiver<u64>) {
+    let begun = *rounds.borrow();
+    rounds.wait_for(|round| *round > begun).await.expect("the puts go on");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     let (old, new, new_release) = Build::pair();
@@ -111,6 +140,8 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
         application.request_ok(&format!("start-load 2 {key}"));
         application
     });
+    let (mut rounds, puts) = start_puts(&config);
+    wait_for_put(&mut rounds).await;
 
     // Until the last member is upgraded, the others can go back.
     let (upgrade, downgrade) = ((&new, new_release), (&old, old_release));
@@ -119,6 +150,7 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
         // The member that leads proposes the entries, so each build has to lead the other.
         keyraft_tests::commands::make_primary(&group, index).await;
         wait_for_signatures(&mut applications).await;
+        wait_for_put(&mut rounds).await;
         assert_eq!(group.status(index).await.feature_level, old_level, "a member is not upgraded yet");
     }
     new.install(&mut group, 0, new_release).await;
@@ -129,9 +161,13 @@ async fn rolling_upgrade_loses_no_operation_of_old_or_new_modules() {
     group.json(0, &["key", "create", "aes:256", "--label", "root", "--partition", "ca"]).await;
     let (mut late, session) = old.application(&config);
     assert_eq!(late.request_ok(&format!("find {session} root")), "[]");
-    let mut objects = 0;
     wait_for_signatures(&mut applications).await;
+    wait_for_put(&mut rounds).await;
+    drop(rounds);
+    puts.await.expect("no call for the value has failed");
 
+    // The value is an object.
+    let mut objects = 1;
     for application in &mut applications {
         let report = application.request_ok("stop-load");
         println!("uses, changes, failures: {report}");
