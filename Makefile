@@ -1,13 +1,13 @@
 # New users need `make demo` and `make test`. Both install the packages that they need if they have the permission.
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
-# The program and the module without test hooks.
-SHIPPED := $(TARGET)/shipped
+# The program and the module without test hooks. BINARIES=DIR names others, such as those of `make dist`, which saves a build.
+SHIPPED := $(or $(BINARIES),$(TARGET)/shipped)
 # The library, and the crates that it needs.
 PUBLISHED := keyraft $(addprefix keyraft-,client core custody engine engine-cluster kmip macros policy protocol state storage token)
 # The other scripts predate these checks.
 CHECKED_SHELL := dev/conformance-tools.sh dev/examples.sh dev/http-tools.sh dev/outside.sh dev/rustc dev/soak.sh dev/test.sh dev/tokens.sh \
-	dev/record-groups.sh dev/service.sh \
+	dev/deps.sh dev/previous-release.sh dev/record-groups.sh dev/service.sh dev/wait.sh \
 	$(wildcard packaging/*.sh packaging/rpm/*) $(patsubst %,packaging/test/%.sh,formats manual platforms reproducible steps) \
 	dev/kubernetes.sh tests/kubernetes/manual.sh tests/tests/clients/key_formats/files.sh \
 	tests/tests/clients/migration/programs.sh
@@ -19,7 +19,7 @@ TYPED_PYTHON := packaging/train.py jepsen-lite/histories/convert.py
 
 .PHONY: help demo test test-all test-ci test-rest test-long fresh lint doc soak bench bench-addresses bench-programs fix build deps-build deps-test deps-bench
 .PHONY: packages image test-packages test-crates test-outside test-tokens soak-upgrade deps-rest deps-long conformance
-.PHONY: dist test-platforms test-kubernetes test-http bench-large
+.PHONY: dist test-platforms test-kubernetes test-http bench-large release-programs shipped
 
 help:
 	@echo "make demo    create a group of three, lose its primary, and readmit it (embedded tokens)"
@@ -91,11 +91,19 @@ image: packages
 	@dev/deps.sh image
 	packaging/build-image.sh $(TARGET)/packages
 
+shipped: deps-build
+ifndef BINARIES
+	cargo build --package keyraft-node --bin keyraft
+	cargo build --package keyraft-pkcs11
+# Tests build both again with test hooks.
+	mkdir -p $(SHIPPED) && cp $(TARGET)/debug/keyraft $(TARGET)/debug/libkeyraft_pkcs11.so $(SHIPPED)
+endif
+
 # Installs the packages on three systems with systemd, and runs the image. Requires root.
-test-packages:
+test-packages: shipped
 	@dev/deps.sh packages image test-packages
-	packaging/test/run.sh $(or $(BINARIES),$(SHIPPED)) bookworm
-	packaging/test/run.sh $(or $(BINARIES),$(SHIPPED)) trixie
+	packaging/test/run.sh $(SHIPPED) bookworm
+	packaging/test/run.sh $(SHIPPED) trixie
 
 # With CARGO_PROFILE=release, it tests the binaries of `make dist`. Requires root.
 test-platforms:
@@ -105,15 +113,15 @@ test-platforms:
 	packaging/test/platforms.sh $(CROSS_BUILT)
 	packaging/test/reproducible.sh $(CARGO_PROFILE) $(CROSS_BUILT) amd64-glibc arm64-musl
 
-test-kubernetes:
-	@dev/deps.sh build test-kubernetes
-	dev/kubernetes.sh
+test-kubernetes: shipped
+	@dev/deps.sh test-kubernetes
+	BINARIES=$(SHIPPED) dev/kubernetes.sh
 
 FRESH ?= demo
-# The second system has a package that was once mistaken for libclang.
+# The second system has a package that was once mistaken for libclang, which any build shows.
 fresh:
 	dev/fresh.sh $(FRESH)
-	dev/fresh.sh --with libclang-cpp14 $(FRESH)
+	dev/fresh.sh --with libclang-cpp14 $(firstword $(FRESH))
 
 test: deps-test lint
 	dev/test.sh quick
@@ -157,18 +165,14 @@ test-rest: test-ci
 	dev/test.sh rest
 
 # The deliberate defects, the long network tests, the recipes, and all that needs the program and the module without test hooks.
-test-long: deps-long doc
+test-long: deps-long doc shipped
 	dev/test.sh long
 	cargo clippy --package keyraft --no-default-features -- -D warnings
 	cargo clippy --package keyraft --no-default-features --features hsm-member -- -D warnings
 	$(MAKE) test-crates
-	cargo build --package keyraft-node --bin keyraft
-	cargo build --package keyraft-pkcs11 --package keyraft-shim
-# Tests build both again with test hooks.
-	mkdir -p $(SHIPPED) && cp $(TARGET)/debug/keyraft $(TARGET)/debug/libkeyraft_pkcs11.so $(SHIPPED)
 	$(TARGET)/debug/jepsen-lite run --rung outside --nemesis kill,pause --time 20 --out $(TARGET)/outside \
 		--keyraft $(SHIPPED)/keyraft --module $(SHIPPED)/libkeyraft_pkcs11.so
-	$(MAKE) test-packages
+	$(MAKE) test-packages BINARIES=$(SHIPPED)
 
 # Packages the library's crates, and compiles them from the archives. The embedded token would compile OpenSSL again.
 test-crates: CRATES := --target-dir $(TARGET)/crates $(addprefix --package ,$(PUBLISHED))
@@ -190,19 +194,25 @@ lint: deps-test
 doc: deps-build
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
-# ONLY selects parts of dev/soak.sh.
-soak: deps-rest
+# ONLY selects parts of dev/soak.sh, or shares of them.
+soak: deps-build
 	dev/soak.sh $(ONLY)
 
-soak-upgrade: deps-rest
-	dev/soak.sh upgrade
+soak-upgrade: deps-build
+	dev/soak.sh upgrade packages
 
-# The program and the module are measured as `make dist` builds them.
+# The program and the module are measured as `make dist` builds them, and after it they are not compiled again.
 MEASURED_PLATFORM = $(shell dpkg --print-architecture)-glibc
 MEASURED = $(TARGET)/measured/$(MEASURED_PLATFORM)
-bench-programs:
+release-programs:
+ifdef BINARIES
+	install -D --target-directory $(MEASURED) $(BINARIES)/keyraft $(BINARIES)/libkeyraft_pkcs11.so
+else
 	@dev/deps.sh build packages cross
 	packaging/cross-build.sh release $(TARGET)/measured $(MEASURED_PLATFORM)
+endif
+
+bench-programs: deps-build release-programs
 	cargo build --profile bench --package keyraft-benches --package keyraft-shim --package keyraft-jepsen-lite
 	cp $(TARGET)/release/libkeyraft_shim.so $(MEASURED)
 

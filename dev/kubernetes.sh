@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Tests the Helm chart and the KMS plugin with a real control plane. `make test-kubernetes` runs it. Requires root.
 #
-#   [BINARIES=DIR] dev/kubernetes.sh [ARGUMENTS OF PYTEST]
+#   BINARIES=DIR dev/kubernetes.sh [ARGUMENTS OF PYTEST]
 #
-# DIR has the program and the module, which are built otherwise. The logs stay in target/tmp/kubernetes.
+# DIR has the program and the module. The logs stay in target/tmp/kubernetes.
 set -euo pipefail
-binaries=${BINARIES:+$(realpath "$BINARIES")}
+binaries=$(realpath "${BINARIES:?name the directory of the program and the module, or run: make test-kubernetes}")
 cd "$(dirname "$0")/.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 [[ $(id -u) -eq 0 ]] || { echo "These tests create namespaces and mounts: run them as root." >&2; exit 1; }
@@ -25,11 +25,6 @@ install_tools() {
 helm=${HELM_VERSION:-4.2.0}
 install_tools kubernetes kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
 install_tools "helm-$helm" "kubernetes-helm=$helm"
-
-if [[ -z $binaries ]]; then
-    cargo build --package keyraft-node --package keyraft-pkcs11
-    binaries=$target/debug
-fi
 
 # In these namespaces, the tests cannot reach a real cluster, and no process, mount or link outlives them.
 mkdir -p "$target/tmp"

@@ -5,6 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 commit=${1:?usage: dev/previous-release.sh COMMIT}
+dev/deps.sh git
 git cat-file -e "$commit^{commit}" || { echo "commit $commit is missing: run 'git fetch --unshallow'" >&2; exit 1; }
 
 source=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases/$commit")

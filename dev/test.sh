@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs a part of the tests: `quick` those of `make test`, `ci` the others that CI runs, `rest` the other tests of groups and
 # clients and the simulated seeds, `tokens` those of tokens that need no system of their own, and `long` the remaining ones.
+# `cloning` repeats the tests of groups and clients without an SMK, for `make soak`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -106,7 +107,8 @@ case "${1:-}" in
         run --test runs --test clients --test group -- netns:: recipes:: sites::
         run_groups -- --ignored locked_kills::
         ;;
-    *) echo "usage: dev/test.sh quick|ci|rest|tokens|long" >&2; exit 2 ;;
+    cloning) KEYRAFT_REPLICATION=cloning run_groups -- "${skipped[@]}" --skip monitoring:: ;;
+    *) echo "usage: dev/test.sh quick|ci|rest|tokens|long|cloning" >&2; exit 2 ;;
 esac
 print_durations
 exit "$failed"
