@@ -5,6 +5,7 @@ use crate::checks::known_answers;
 use crate::device::slot;
 use crate::device::temp_objects::TempObjects;
 use crate::device::template::{self, Template};
+use crate::embedded::shards::COPY_AFTER_USES;
 use crate::objects::key_wrap;
 use crate::wrapping_keys::known_key::KnownKey;
 use crate::wrapping_keys::smk::Purpose;
@@ -343,6 +344,70 @@ fn lost_session_copy_is_created_again() {
     assert!(matches!(encrypt(&by_name), Err(TokenError::UnknownSession)));
     assert!(!inner.state.index.lock().cached_objects.contains(name));
     assert_eq!(encrypt(&with_content).unwrap(), first);
+}
+
+/// Imports a new key as a session object, and returns it with its record.
+fn session_key(
+    inner: &crate::token_state::TokenInner,
+    transfer: &TransferMode,
+    (number, kind): (u8, KeyAlgorithm),
+) -> (UsedKey, AttributeRecord) {
+    let requested = Attributes::from([A::SIGN, A::VERIFY].map(|usage| (usage, V::Bool(true))));
+    let new_key =
+        inner.generate_and_wrap(&inner.open_session().unwrap(), transfer, kind, &requested).unwrap();
+    let attributes = requested.into_iter().chain(new_key.public_attributes).collect();
+    let record = AttributeRecord { class: kind.resident_class(), algorithm: Some(kind), attributes };
+    let content = Arc::new(EnvelopeContent { record: record.clone(), wrapped: new_key.wrapped });
+    let name = SessionObjectId([number; 16]);
+    (UsedKey::Session { name, content: Some((transfer.generation, content)) }, record)
+}
+
+#[test]
+fn shards_get_the_keys_that_are_used_often_and_lose_them_with_their_originals() {
+    use cryptoki_sys::{CKM_ECDSA, CKM_EDDSA, CKM_SHA256_HMAC, CKR_SIGNATURE_INVALID};
+    let (_dir, inner) = open(None);
+    let (session, generation) = (inner.open_session().unwrap(), Generation(1));
+    inner.create_smk(&session, generation, None).unwrap();
+    let own =
+        CloneRecipients { tokens: vec![inner.get_or_create_cloning_key().unwrap()], recovery: Vec::new() };
+    let (secret, pair) = (KeyAlgorithm::GenericSecret { bytes: 32 }, "ec:p256".parse().unwrap());
+    let cases = [
+        (secret, CKM_SHA256_HMAC, TransferMode::from(generation)),
+        (pair, CKM_ECDSA, generation.into()),
+        (pair, CKM_ECDSA, TransferMode { cloning: Some(own), ..generation.into() }),
+        (
+            KeyAlgorithm::Ed25519,
+            CKM_EDDSA,
+            TransferMode { in_memory: [KeyAlgorithm::Ed25519].into(), ..generation.into() },
+        ),
+    ];
+    for (number, (kind, mechanism, transfer)) in (0..).zip(cases) {
+        let (private, record) = session_key(&inner, &transfer, (number, kind));
+        let public = if kind.is_pair() { UsedKey::Public(Arc::new(record)) } else { private.clone() };
+        let run = |key: &UsedKey, kind: UseKind, data: u8| {
+            inner.operate(&session, key, &kind, &Mechanism::plain(mechanism), &[data; 32], crate::Pace::Quick)
+        };
+        let by_original = run(&private, UseKind::Sign, 1).unwrap().to_vec();
+        assert!(inner.shards.copies().is_empty(), "{kind:?}");
+        for _ in 0..COPY_AFTER_USES {
+            run(&private, UseKind::Sign, 1).unwrap();
+            run(&public, UseKind::Verify(by_original.clone()), 1).unwrap();
+        }
+        let copies = inner.shards.copies();
+        assert_eq!(copies.len(), 1 + usize::from(kind.is_pair()), "{kind:?}");
+        let wrong = run(&public, UseKind::Verify(by_original.clone()), 2).unwrap_err();
+        assert_eq!(wrong.cause(), TokenErrorCause::Caller(CKR_SIGNATURE_INVALID));
+
+        // Only the copies can answer from now on.
+        let originals = [&private, &public].map(|key| inner.handle_in_token(key).unwrap());
+        originals.iter().for_each(|original| _ = inner.owner_session.destroy(*original));
+        run(&public, UseKind::Verify(by_original), 1).unwrap();
+        run(&public, UseKind::Verify(run(&private, UseKind::Sign, 3).unwrap().to_vec()), 3).unwrap();
+        assert_eq!([&private, &public].map(|key| inner.handle_in_token(key).unwrap()), originals);
+        assert!(copies.iter().all(|copy| inner.shards.first_has(*copy)));
+        assert!(originals.iter().all(|original| inner.destroy(*original).unwrap()));
+        assert!(!copies.iter().any(|copy| inner.shards.first_has(*copy)));
+    }
 }
 
 #[test]

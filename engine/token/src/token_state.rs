@@ -10,6 +10,7 @@ use crate::checks::finding::Finding;
 use crate::device::library::SlotLock;
 use crate::device::session::{Device, Role, Session};
 use crate::device::tag::Tag;
+use crate::embedded::shards::Shards;
 use crate::error::{Fault, retry};
 use crate::objects::session_object_cache::{CachedObjectName, KeySource, SessionObjectCache};
 use crate::operations::stream_state::OpenStreams;
@@ -171,6 +172,7 @@ pub(super) struct HealthCheckKey {
 /// An open token. Owned by its threads only: its sessions are closed when the last of them ends.
 pub(super) struct TokenInner {
     pub streams: OpenStreams,
+    pub shards: Shards,
     /// Owns all permanent session objects. Only used while `object_lock` is locked exclusively.
     pub owner_session: Session,
     /// Operations take the shared lock, changes of objects the exclusive one. Otherwise SoftHSM returns
@@ -226,7 +228,7 @@ impl TokenInner {
 
     /// Destroys an object, and returns whether it is gone. The caller holds the exclusive lock.
     pub fn destroy(&self, handle: Handle) -> Result<bool> {
-        Ok(self.owner_session.destroy_and_check(handle)?)
+        Ok(self.shards.destroy_copies(handle)? && self.owner_session.destroy_and_check(handle)?)
     }
 
     /// Destroys one of keyraft's own keys, which `what` names. The caller holds the exclusive lock.

@@ -160,6 +160,7 @@ pub(super) struct TokenFile {
     pub initialize_args: Option<Text>,
     /// The maximum number of sessions that the member keeps open, by default 9. Each call that fails opens one more
     /// session for a moment. Each MAC or AES-GCM operation on more than 1 MiB opens one more while it lasts.
+    /// With `session_copies`, the embedded token has at least three for each of up to 32 processors.
     #[schemars(example = 9)]
     pub sessions: Option<Sessions>,
     /// Whether the member copies a stored key to a session object at the key's first use, and then uses the copy. By

@@ -139,6 +139,7 @@ impl Scope {
 pub(crate) type Form = BTreeSet<Adaptation>;
 
 /// What a token wants.
+#[derive(Clone)]
 pub(crate) struct Dialect {
     /// The number (CKM_) of RFC 5649.
     pub wrap_mechanism: u64,

@@ -16,6 +16,7 @@ use super::template::{self, Template};
 use crate::backend::{Handle, Module, Session, TokenInfo, User};
 use crate::embedded::embedded_dir::remove_unfinished_tokens;
 use crate::embedded::pin_stretching::Stretching;
+use crate::embedded::shards::Shards;
 use crate::error::{Fault, retry};
 use crate::objects::{key_check, key_wrap};
 use crate::token_state::{HealthCheckKey, Index, TokenInner, TokenState};
@@ -94,6 +95,10 @@ pub(crate) fn open(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result
     if profile.is_embedded() {
         device.spare_sessions.get_or_init(Default::default);
     }
+    let has_shards = matches!(config.source, ModuleSource::Embedded { .. })
+        && config.settings.session_copies
+        && !is_rehearsal;
+    let shards = if has_shards { Shards::open(&device)? } else { Shards::default() };
     let state = Arc::new(TokenState {
         device,
         findings,
@@ -107,6 +112,7 @@ pub(crate) fn open(config: &TokenConfig, throwaway: Option<Throwaway>) -> Result
     });
     Ok(TokenInner {
         streams: Default::default(),
+        shards,
         owner_session,
         object_lock: RwLock::new(()),
         uses: AtomicU64::new(0),
@@ -211,7 +217,12 @@ pub(crate) fn embedded(dir: &Path) -> Result<(&'static Module, u64)> {
 }
 
 #[cfg(feature = "embedded")]
-pub(crate) use crate::embedded::slots::create as create_embedded;
+pub(crate) use crate::embedded::slots::{create as create_embedded, shard_slots};
+
+#[cfg(not(feature = "embedded"))]
+pub(crate) fn shard_slots(_: usize) -> Result<Vec<u64>> {
+    embedded(Path::new("")).map(|_| Vec::new())
+}
 
 #[cfg(not(feature = "embedded"))]
 pub(crate) fn create_embedded(dir: &Path, _: impl FnOnce(&'static Module, u64) -> Result<()>) -> Result<()> {

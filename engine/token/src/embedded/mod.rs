@@ -27,7 +27,9 @@
 //!   session objects, and imported again from the replicated state at each start. These objects belong to a session
 //!   that is used for nothing else.
 //! - Every operation takes the token's write lock, which is not fair. Imports are paced, so that they do not block
-//!   signing.
+//!   signing, and the keys that are used most have copies with other locks (`engine/token/src/embedded/shards.rs`).
+//! - Every operation builds its key for OpenSSL anew. No attribute spares it that, and signing has no functions for
+//!   messages, which would keep one operation for many signatures. The same holds for kryoptic 1.5.5.
 //! - kryoptic's OpenSSL would read a configuration file of the system, which can load foreign code. keyraft switches
 //!   this off when it starts. In builds from the checkout, OpenSSL is also compiled with `OPENSSL_NO_AUTOLOAD_CONFIG`,
 //!   and with a configuration directory that does not exist.
@@ -44,6 +46,7 @@
 
 pub(crate) mod embedded_dir; // creates the directory of an embedded token atomically
 pub(crate) mod pin_stretching; // makes guesses of the embedded token's PINs expensive
+pub(crate) mod shards; // copies of keys that let all processors begin operations
 #[cfg(feature = "embedded")]
 pub(crate) mod slots; // kryoptic's slots
 pub(crate) mod spare_sessions; // sessions of the embedded token during a slow call

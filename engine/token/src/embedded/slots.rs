@@ -30,6 +30,8 @@ struct Registry {
     links: PathBuf,
     /// By slot number. A slot is never used for another database, and kryoptic remembers the kind even of one that failed.
     slots: Vec<Slot>,
+    /// Those that are shards. All tokens of the process share them, because a slot cannot be removed.
+    shards: Vec<u64>,
 }
 
 #[derive(PartialEq)]
@@ -79,6 +81,23 @@ pub(crate) fn create(dir: &Path, initialize: impl FnOnce(&'static Module, u64) -
     })
 }
 
+/// At least this many slots in memory for session objects. An embedded token is open.
+pub(crate) fn shard_slots(count: usize) -> Result<Vec<u64>> {
+    let mut registry = REGISTRY.lock();
+    let registry = registry.as_mut().ok_or(TokenError::Closed)?;
+    let new = registry.slots.len()..registry.slots.len() + count.saturating_sub(registry.shards.len());
+    if !new.is_empty() {
+        registry.slots.extend(new.clone().map(|_| Slot::Memory));
+        registry.open_last(None).map_err(dir_error(&registry.links))?;
+    }
+    for slot in new {
+        // Nobody logs in, and nothing is stored.
+        registry.module.init_token(slot as u64, "protects nothing", "shard")?;
+        registry.shards.push(slot as u64);
+    }
+    Ok(registry.shards.clone())
+}
+
 fn with_registry<T>(dir: &Path, work: impl FnOnce(&mut Registry, &Path) -> Result<T>) -> Result<T> {
     let dir = fs::canonicalize(dir).map_err(|e| dir_error(dir)(format!("{e}. 'keyraft init' creates it")))?;
     let mut registry = REGISTRY.lock();
@@ -118,6 +137,7 @@ impl Registry {
             module,
             links: links.unwrap_or_else(|| first_token.with_file_name(name)),
             slots: Vec::new(),
+            shards: Vec::new(),
         })
     }
 

@@ -1,13 +1,14 @@
 //! kryoptic opens or closes a session only while no other call is in progress, and lets all later calls wait for that. So
 //! during a slow call, sessions are taken from a reserve and returned to it.
 
+use super::shards::shard_count;
 use crate::backend::{Module, Session};
 use crate::error::Fault;
 use keyraft_core::limits;
 use parking_lot::Mutex;
 
-/// One for each stream, and two for each thread of a token with the default settings and some more.
-const RESERVE: usize = limits::STREAMS_MAX + 32;
+/// Besides one for each stream: two for each thread and each caller of a token with the default settings, and some more.
+const RESERVE_EACH_THREAD: usize = 8;
 
 /// The reserve of one token. It is empty until the first slow call.
 #[derive(Default)]
@@ -28,7 +29,9 @@ impl SpareSessions {
     pub fn reserve(&self, module: &'static Module, slot: u64) -> Reservation<'_> {
         let mut state = self.0.lock();
         if state.slow_calls == 0 {
-            let missing = RESERVE.saturating_sub(state.unused.len());
+            let reserve =
+                limits::STREAMS_MAX + RESERVE_EACH_THREAD * limits::TOKEN_THREADS.max(shard_count());
+            let missing = reserve.saturating_sub(state.unused.len());
             state.unused.extend((0..missing).map_while(|_| module.open(slot).ok()));
         }
         state.slow_calls += 1;

@@ -128,6 +128,8 @@ impl Comparison<'_> {
                 false => retry(|| inner.owner_session.exists(handle))?,
             };
             copies.push((handle, exists));
+            // They are cheaper to make again than to compare.
+            inner.shards.destroy_copies(handle)?;
         }
         if copies.is_empty() {
             return Ok(Vec::new());

@@ -122,7 +122,7 @@ impl Token {
     ) -> Result<WrappedNewKey> {
         let (transfer, requested) = (transfer.into(), attributes.clone());
         let value = Zeroizing::new(value.to_vec());
-        let token = self.at_pace(if algorithm.is_large_rsa() { Pace::Slow } else { Pace::Quick });
+        let token = self.clone().at_pace(if algorithm.is_large_rsa() { Pace::Slow } else { Pace::Quick });
         token
             .with_session(Work::Write, move |inner, session| {
                 inner.check_supported(algorithm, may_be_read(&transfer, algorithm, &requested))?;
@@ -164,7 +164,7 @@ impl Token {
         {
             incoming.length = Some(wrapped.len().saturating_sub(WRAP_OVERHEAD_BYTES) as u64);
         }
-        let token = self.at_pace(pace_of_unwrap(&mechanism, wrapped.len()));
+        let token = self.clone().at_pace(pace_of_unwrap(&mechanism, wrapped.len()));
         token
             .with_session(Work::Write, move |inner, session| {
                 if wrapped.len() > limits::WRAPPED_KEY_MAX_BYTES {

@@ -457,8 +457,19 @@ impl<'a> KeyMaterial<'a> {
         self.make(inner, &inner.owner_session, false, None)
     }
 
+    /// The same key, wrapped by another one.
+    pub fn rewrapped(self, blob: &'a [u8], unwrapping: Handle) -> Self {
+        Self { source: Source::Wrapped(blob, unwrapping), ..self }
+    }
+
     /// Creates one copy with attributes that all tokens accept.
-    fn make(&self, inner: &TokenInner, session: &Session, token: bool, tag: Option<&Tag>) -> Result<Handle> {
+    pub fn make(
+        &self,
+        inner: &TokenInner,
+        session: &Session,
+        token: bool,
+        tag: Option<&Tag>,
+    ) -> Result<Handle> {
         let (sensitive, extractable) =
             (is_sensitive(&self.record.attributes), self.record.flag(A::EXTRACTABLE));
         let mut template = template::key(self.algorithm, token, sensitive, extractable)

@@ -5,17 +5,16 @@
 //! another key in between.
 
 use super::keys::KeyMaterial;
-use super::public_key::create_public;
-use super::session_object_cache::{CachedObjectName, PUBLIC_USAGES, UsedKey};
+use super::public_key::{create_public_of, public_key_of};
+use super::session_object_cache::{CachedObjectName, UsedKey};
 use crate::backend::Handle;
 use crate::token_state::{Copies, TokenInner};
 use crate::workers::watchdog::Work;
 use crate::{Result, TokenError};
 use keyraft_core::domain::{
-    AttributeRecord, AttributeType as A, EnvelopeContent, Generation, ObjectClass, ObjectId, Residency,
-    SessionObjectId, UnsupportedReason, WrapAlgorithm, WrappedKey,
+    AttributeRecord, EnvelopeContent, Generation, ObjectClass, ObjectId, Residency, SessionObjectId,
+    UnsupportedReason, WrapAlgorithm, WrappedKey,
 };
-use keyraft_core::key_encoding::PublicKey;
 use keyraft_core::limits;
 use parking_lot::RwLockWriteGuard;
 use std::sync::atomic::Ordering;
@@ -110,7 +109,7 @@ impl TokenInner {
         Some(handles)
     }
 
-    fn handle_in_token(&self, key: &UsedKey) -> Option<Handle> {
+    pub fn handle_in_token(&self, key: &UsedKey) -> Option<Handle> {
         let name = match key {
             UsedKey::Replicated(object) => {
                 let mut index = self.state.index.lock();
@@ -203,9 +202,7 @@ impl TokenInner {
     }
 
     fn import_public_key(&self, record: &AttributeRecord) -> Result<Handle> {
-        let public = PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO))
-            .ok_or(TokenError::BadInput("the record contains no supported public key"))?;
-        let algorithm = public.algorithm();
+        let algorithm = public_key_of(record)?.algorithm();
         self.check_approved(algorithm)?;
         // Every member has the public key of a partial pair. This error lets another member use it.
         if algorithm.is_post_quantum() && !self.state.profile.generates(algorithm)
@@ -214,8 +211,7 @@ impl TokenInner {
             return Err(TokenError::UnsupportedReason { algorithm, why: UnsupportedReason::Kind });
         }
         self.evict_if_full()?;
-        let usages: Vec<A> = PUBLIC_USAGES.into_iter().filter(|usage| record.flag(*usage)).collect();
-        create_public(&self.owner_session, &public, &usages)
+        create_public_of(&self.owner_session, record)
     }
 
     /// Removes objects that the token has lost from the lists. False if it has lost none of them.

@@ -2,12 +2,13 @@
 //!
 //! `wrap_for` wraps for whatever key it is given, so its caller must know whose key that is.
 
+use super::session_object_cache::PUBLIC_USAGES;
 use crate::backend::Handle;
 use crate::device::session::Session;
 use crate::device::temp_objects::TempObjects;
 use crate::device::template;
 use crate::{Result, TokenError};
-use keyraft_core::domain::{AttributeType as A, KeyAlgorithm, ObjectClass};
+use keyraft_core::domain::{AttributeRecord, AttributeType as A, KeyAlgorithm, ObjectClass};
 use keyraft_core::key_encoding::PublicKey;
 
 /// The public attributes of a key pair, read from its public key, or from a private key that has them.
@@ -34,6 +35,17 @@ pub(crate) fn create_public(session: &Session, public: &PublicKey, usages: &[A])
         .extend(public_attributes)
         .extend(public.value());
     session.create(&template)
+}
+
+pub(crate) fn public_key_of(record: &AttributeRecord) -> Result<PublicKey> {
+    PublicKey::parse(record.bytes(A::PUBLIC_KEY_INFO))
+        .ok_or(TokenError::BadInput("the record contains no supported public key"))
+}
+
+/// Creates the public key of a record as a session object, with the usages of that record.
+pub(crate) fn create_public_of(session: &Session, record: &AttributeRecord) -> Result<Handle> {
+    let usages: Vec<A> = PUBLIC_USAGES.into_iter().filter(|usage| record.flag(*usage)).collect();
+    create_public(session, &public_key_of(record)?, &usages)
 }
 
 /// Wraps a secret for an RSA key, by OAEP.

@@ -64,19 +64,26 @@ impl TokenInner {
             if let Some(operation) = unlocked {
                 return self.run_unlocked(session, key, (operation, mechanism), data, check);
             }
-            self.with_keys([key], |[handle]| {
+            let mut due = None;
+            let result = self.with_keys([key], |[handle]| {
                 check(handle)?;
-                let run = |mechanism: &Mechanism| operate(session, handle, kind, mechanism, data);
-                match with_rfc5649(session, mechanism, kind.function(), run) {
-                    // Ed448 needs the parameter that would turn Ed25519 into Ed25519ctx.
-                    Err(TokenError::Call { code: CKR_MECHANISM_PARAM_INVALID, .. })
-                        if *mechanism == Mechanism::plain(CKM_EDDSA) =>
-                    {
-                        run(&Mechanism { number: CKM_EDDSA, parameters: PLAIN_EDDSA })
+                self.shards.run((session, handle), &mut due, |session, handle| {
+                    let run = |mechanism: &Mechanism| operate(session, handle, kind, mechanism, data);
+                    match with_rfc5649(session, mechanism, kind.function(), run) {
+                        // Ed448 needs the parameter that would turn Ed25519 into Ed25519ctx.
+                        Err(TokenError::Call { code: CKR_MECHANISM_PARAM_INVALID, .. })
+                            if *mechanism == Mechanism::plain(CKM_EDDSA) =>
+                        {
+                            run(&Mechanism { number: CKM_EDDSA, parameters: PLAIN_EDDSA })
+                        }
+                        result => result,
                     }
-                    result => result,
-                }
-            })
+                })
+            });
+            if let Some(shard) = due {
+                self.copy_to_shard(shard, key);
+            }
+            result
         })
     }
 

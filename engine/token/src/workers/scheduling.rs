@@ -19,8 +19,9 @@ impl Token {
     }
 
     /// A handle for calls whose keys make them take at least this long.
-    pub fn at_pace(&self, pace: Pace) -> Self {
-        Self { workers: self.workers.clone(), share: Share { pace: pace.max(self.share.pace), ..self.share } }
+    pub fn at_pace(mut self, pace: Pace) -> Self {
+        self.share.pace = pace.max(self.share.pace);
+        self
     }
 
     /// Runs a task on the token's threads. While a call hangs, tasks are refused and waiting ones are

@@ -68,7 +68,8 @@ impl WorkerPool {
         let (threads, callers) = match config.settings.session_shares() {
             // Every session then serves every kind of call. A thread switch is nothing beside the call to a device.
             (threads, callers) if state.concurrent_writes => (threads + callers, 0),
-            shares => shares,
+            // Each shard can work at the same time as the others.
+            (threads, callers) => (threads.max(inner.shards.count()), callers.max(inner.shards.count())),
         };
         let queue = Arc::new(Queue::new(threads));
         let workers = Self {
