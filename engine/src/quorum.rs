@@ -13,13 +13,13 @@
 
 use crate::context::{Context, SharedRuns, calls, consensus_failure};
 use crate::reconciler::Progress;
+use arc_swap::ArcSwapOption;
 use keyraft_core::domain::{LogIndex, ObjectId};
 use keyraft_core::events::Event;
 use keyraft_core::mutant::Mutant;
 use keyraft_core::{limits, mutant};
 use keyraft_protocol::{Answer, ApiError, ApiResult, FailureKind, RetryAdvice};
 use keyraft_state::{Object, Phase};
-use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -40,9 +40,9 @@ pub(crate) struct Quorum {
     /// The confirmed index.
     #[new(default)]
     confirmed_to: OnceLock<LogIndex>,
-    /// Since when this member has had no contact with a primary.
+    /// Since when this member has had no contact with a primary. Every use of a key reads it.
     #[new(default)]
-    silent_since: Mutex<Option<Instant>>,
+    silent_since: ArcSwapOption<Instant>,
     #[new(default)]
     barriers: SharedBarriers,
 }
@@ -71,8 +71,13 @@ impl Quorum {
     /// for the silence of others.
     pub fn update_primary_contact(&self) {
         let has_contact = self.cx.has_primary_contact();
-        let mut silent_since = self.silent_since.lock();
-        *silent_since = if has_contact { None } else { silent_since.or_else(|| Some(self.cx.clock.now())) };
+        if has_contact == self.has_lost_primary() {
+            self.silent_since.store((!has_contact).then(|| self.cx.clock.now().into()));
+        }
+    }
+
+    fn silent_since(&self) -> Option<Instant> {
+        self.silent_since.load().as_deref().copied()
     }
 
     /// The remaining time of a wait for a quorum. It ends [`limits::QUORUM_WAIT`] after this member lost
@@ -87,7 +92,7 @@ impl Quorum {
         if self.cx.has_primary_contact() {
             return None;
         }
-        let since = *self.silent_since.lock();
+        let since = self.silent_since();
         Some(since.map_or(Duration::ZERO, |since| self.cx.clock.now().saturating_duration_since(since)))
     }
 
@@ -291,7 +296,7 @@ impl Quorum {
     }
 
     pub fn is_confirmed(&self) -> bool {
-        *self.confirmed.borrow()
+        self.confirmed_to.get().is_some()
     }
 
     pub fn confirmation(&self) -> watch::Receiver<bool> {
@@ -305,7 +310,7 @@ impl Quorum {
 
     /// True if the last regular check has found no primary.
     pub fn has_lost_primary(&self) -> bool {
-        self.silent_since.lock().is_some()
+        self.silent_since().is_some()
     }
 }
 

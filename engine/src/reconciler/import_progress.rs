@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use keyraft_core::domain::{LogIndex, MemberId, ObjectId, UnsupportedReason};
 use keyraft_core::limits;
 use keyraft_protocol::{Compared, Comparison, ComparisonTotals, Fitness, ObjectReport, Report, TokenHealth};
@@ -37,6 +38,8 @@ pub struct Progress {
     given_up: watch::Sender<Option<String>>,
     /// The error of a health check that has failed for too long.
     lasting_failure: watch::Sender<Option<String>>,
+    /// Every use of a key reads it, and must not wait for the reconciler.
+    token: ArcSwap<TokenHealth>,
     inner: Mutex<Inner>,
 }
 
@@ -48,7 +51,6 @@ struct Inner {
     unsupported: BTreeMap<ObjectId, UnsupportedReason>,
     /// Refused keys that the group allows this member to lack. Only a new comparison tries them again.
     allowed_refusals: BTreeMap<ObjectId, ReconcileFailure>,
-    token: TokenHealth,
 }
 
 impl Default for Progress {
@@ -57,13 +59,13 @@ impl Default for Progress {
             scanned: watch::Sender::new(LogIndex(0)),
             given_up: watch::Sender::new(None),
             lasting_failure: watch::Sender::new(None),
+            token: ArcSwap::from_pointee(TokenHealth::Healthy),
             inner: Mutex::new(Inner {
                 reached: LogIndex(0),
                 pending: Vec::new(),
                 reconcile_failures: BTreeMap::new(),
                 unsupported: BTreeMap::new(),
                 allowed_refusals: BTreeMap::new(),
-                token: TokenHealth::Healthy,
             }),
         }
     }
@@ -163,24 +165,18 @@ impl Progress {
     }
 
     pub fn token(&self) -> TokenHealth {
-        self.inner.lock().token.clone()
+        TokenHealth::clone(&self.token.load())
     }
 
     /// Stores the token's health. True if it changed.
     pub fn note_token(&self, health: TokenHealth) -> bool {
-        let mut inner = self.inner.lock();
-        let changed = inner.token != health;
-        inner.token = health;
-        changed
+        self.token() != health && *self.token.swap(health.clone().into()) != health
     }
 
     /// Records that the token has failed. True if it was healthy before. The reason may change while it is
     /// failed.
     pub(super) fn set_token_failed(&self, reason: &str) -> bool {
-        let mut inner = self.inner.lock();
-        let was_healthy = inner.token == TokenHealth::Healthy;
-        inner.token = TokenHealth::Failed(reason.to_string());
-        was_healthy
+        *self.token.swap(TokenHealth::Failed(reason.to_string()).into()) == TokenHealth::Healthy
     }
 
     /// Records that only a new process can use the token again.
@@ -208,7 +204,7 @@ impl Progress {
         Report {
             reached: inner.reached,
             objects: inner.pending.clone(),
-            token: inner.token.clone(),
+            token: self.token(),
             fitness: Fitness::default(),
             stuck: inner.reconcile_failures.values().any(|failure| !failure.refused),
         }

@@ -5,11 +5,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use keyraft_core::domain::{ContentKey, Envelope, LogIndex, ObjectId, RequestId};
 use keyraft_core::limits::DIRTY_MAX;
 use keyraft_state::store::{Checkpoint, Store};
 use keyraft_state::{DataChange, RequestState, State};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 /// How long written data objects are collected for the reconciler, unless a request needs the index of objects.
@@ -18,7 +19,8 @@ const VALUE_RECONCILE_DELAY: Duration = Duration::from_millis(100);
 /// The replicated state as this member has applied it. A reader sees a consistent state between two steps,
 /// and finds the envelope of every object in it.
 pub struct AppliedState {
-    live: RwLock<Arc<Checkpoint>>,
+    /// A use of a key reads it many times, and with a lock all processors would write to the same counter.
+    live: ArcSwap<Checkpoint>,
     applied: watch::Sender<LogIndex>,
     last_non_routine: watch::Sender<LogIndex>,
     changes: Mutex<PendingChanges>,
@@ -110,7 +112,7 @@ impl AppliedState {
         changes.add(index, ChangeSet::everything(), BTreeSet::new());
         Self {
             data_journal: DataJournal::new(live.clone()),
-            live: RwLock::new(live),
+            live: ArcSwap::new(live),
             applied,
             last_non_routine: watch::Sender::new(index),
             changes: Mutex::new(changes),
@@ -122,8 +124,7 @@ impl AppliedState {
 
     /// Reads the current state. It does not change during `read`, and `read` blocks nobody.
     pub fn read<R>(&self, read: impl FnOnce(&State) -> R) -> R {
-        let live = self.live();
-        read(&live.state)
+        read(&self.live.load().state)
     }
 
     /// The index of the last applied entry.
@@ -205,7 +206,7 @@ impl AppliedState {
     }
 
     pub(super) fn live(&self) -> Arc<Checkpoint> {
-        self.live.read().clone()
+        self.live.load_full()
     }
 
     /// Publishes a newer state. `is_routine` is true if all entries since the last one are. `data` is None for a
@@ -224,7 +225,7 @@ impl AppliedState {
             DataChange::Deleted(_) | DataChange::Purged(_) | DataChange::Withdrawn(..) => None,
         });
         let written = written.collect();
-        let old = std::mem::replace(&mut *self.live.write(), live.clone());
+        let old = self.live.swap(live.clone());
         self.data_journal.add(live, data);
         // The changes are added after the state is published, so that the reconciler finds them there. They
         // are added before `applied` is updated, so that a read that waited for an index finds its objects.
