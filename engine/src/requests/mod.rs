@@ -221,6 +221,10 @@ impl Handler for Service {
         })
     }
 
+    fn prepare_next_use(&self) {
+        self.0.token.prepare_next_use();
+    }
+
     fn is_hung(&self) -> bool {
         self.0.token.is_hung()
     }

@@ -5,7 +5,7 @@ use crate::checks::known_answers;
 use crate::device::slot;
 use crate::device::temp_objects::TempObjects;
 use crate::device::template::{self, Template};
-use crate::embedded::shards::COPY_AFTER_USES;
+use crate::embedded::shards::{COPY_AFTER_USES, PREPARE_AFTER_SIGNATURES};
 use crate::objects::key_wrap;
 use crate::wrapping_keys::known_key::KnownKey;
 use crate::wrapping_keys::smk::Purpose;
@@ -408,6 +408,35 @@ fn shards_get_the_keys_that_are_used_often_and_lose_them_with_their_originals() 
         assert!(originals.iter().all(|original| inner.destroy(*original).unwrap()));
         assert!(!copies.iter().any(|copy| inner.shards.first_has(*copy)));
     }
+}
+
+#[test]
+fn signature_that_is_begun_in_advance_serves_only_its_key_and_mechanism_and_ends_with_that_key() {
+    use cryptoki_sys::{CKM_SHA256_HMAC, CKM_SHA512_HMAC};
+    let (_dir, inner) = open(None);
+    let (session, generation) = (inner.open_session().unwrap(), Generation(1));
+    inner.create_smk(&session, generation, None).unwrap();
+    let secret = KeyAlgorithm::GenericSecret { bytes: 64 };
+    let keys = [0, 1].map(|number| session_key(&inner, &generation.into(), (number, secret)).0);
+    let calls = [(0, CKM_SHA256_HMAC), (0, CKM_SHA512_HMAC), (1, CKM_SHA256_HMAC)];
+    let sign = |(key, mechanism): (usize, u64)| {
+        let mechanism = Mechanism::plain(mechanism);
+        inner.operate(&session, &keys[key], &UseKind::Sign, &mechanism, b"data", crate::Pace::Quick).unwrap()
+    };
+    let expected = calls.map(sign);
+    (0..COPY_AFTER_USES).for_each(|_| _ = calls.map(sign));
+    assert!(!inner.shards.prepare_next(), "the calls take turns");
+    let prepare = || {
+        (0..PREPARE_AFTER_SIGNATURES).for_each(|_| assert_eq!(sign(calls[0]), expected[0]));
+        assert!(inner.shards.prepare_next());
+    };
+    for (call, expected) in calls.into_iter().zip(&expected) {
+        prepare();
+        assert_eq!(sign(call), *expected);
+    }
+    prepare();
+    assert!(inner.destroy(inner.handle_in_token(&keys[0]).unwrap()).unwrap());
+    assert!(!inner.shards.first_signs() && !inner.shards.prepare_next());
 }
 
 #[test]

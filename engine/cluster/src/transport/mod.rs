@@ -168,6 +168,9 @@ pub trait Handler: Send + Sync + 'static {
     /// A request has arrived.
     fn observe(&self, _connection: ConnectionId, _caller: &Caller, _request: &Request) {}
 
+    /// The thread of a connection has sent an answer, and has time until the next request arrives.
+    fn prepare_next_use(&self) {}
+
     /// The connection is closed, and none of its requests is in progress.
     fn closed(&self, _connection: ConnectionId) {}
 

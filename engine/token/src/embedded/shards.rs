@@ -5,9 +5,14 @@
 //! A copy is found only by the handle of its original, which an operation looks up as always, under the shared lock.
 //! It is destroyed before that original, and kryoptic never reuses a handle. So the shards have no say in which keys
 //! exist. A key travels to a shard wrapped, and a locked key, which cannot be wrapped again, stays where it is.
+//!
+//! A shard that signs with one key again and again also begins the next signature in advance, once the last one has
+//! been sent. The key is then built while the caller reads its answer. That operation has the key too, so it ends when
+//! a copy is destroyed.
 
-use crate::backend::Handle;
+use crate::backend::{Handle, Operation};
 use crate::device::dialect::Dialect;
+use crate::device::raw::RawMechanism;
 use crate::device::session::{Device, Role, Session};
 use crate::device::slot::shard_slots;
 use crate::device::temp_objects::TempObjects;
@@ -16,14 +21,16 @@ use crate::objects::key_wrap;
 use crate::objects::keys::KeyMaterial;
 use crate::objects::public_key::create_public_of;
 use crate::token_state::TokenInner;
-use crate::{Result, UsedKey};
+use crate::{Result, Token, UsedKey};
 use keyraft_core::domain::{
-    AttributeType as A, EnvelopeContent, Generation, KeyAlgorithm, ObjectClass, WrapAlgorithm,
+    AttributeType as A, EnvelopeContent, Generation, KeyAlgorithm, Mechanism, ObjectClass, Parameters,
+    UseKind, WrapAlgorithm,
 };
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
+use zeroize::Zeroizing;
 
 /// Each shard takes memory and threads, also while the member is idle.
 const SHARDS_MAX: usize = 32;
@@ -31,8 +38,14 @@ const SHARDS_MAX: usize = 32;
 pub(crate) const COPY_AFTER_USES: u32 = 256;
 /// The copies in one shard, and the other keys whose uses it counts. With more, it starts anew.
 const SHARD_KEYS_MAX: usize = 1024;
+/// The signatures in a row after which the next one is begun in advance. That work is wasted at the end of a series.
+pub(crate) const PREPARE_AFTER_SIGNATURES: u32 = 8;
+
+type Output = Result<Zeroizing<Vec<u8>>>;
 
 thread_local! {
+    /// True if this thread's last operation has continued a long series of signatures.
+    static IS_IN_SERIES: Cell<bool> = const { Cell::new(false) };
     /// The shard that this thread has used last, so that it is probably free, and in this processor's cache.
     static LAST_SHARD: Cell<usize> = const { Cell::new(0) };
 }
@@ -57,6 +70,16 @@ struct Shard {
     copies: BTreeMap<Handle, Option<Handle>>,
     /// The uses of the other keys.
     uses: BTreeMap<Handle, u32>,
+    series: Option<Series>,
+}
+
+/// A shard's latest operations, if they were signatures with one key and one mechanism without parameters.
+struct Series {
+    copy: Handle,
+    mechanism: u64,
+    length: u32,
+    /// True if the session has begun the next one.
+    is_prepared: bool,
 }
 
 impl Shards {
@@ -66,7 +89,7 @@ impl Shards {
             let dialect = Dialect::clone(&device.dialect.read());
             let session =
                 Arc::new(Device::new(device.module, slot, dialect.into(), None)).open(Role::Worker)?;
-            Ok(Mutex::new(Shard { session, copies: BTreeMap::new(), uses: BTreeMap::new() }))
+            Ok(Mutex::new(Shard { session, copies: BTreeMap::new(), uses: BTreeMap::new(), series: None }))
         };
         shard_slots(shard_count())?.into_iter().map(open).collect::<Result<_>>().map(Self)
     }
@@ -77,26 +100,35 @@ impl Shards {
 
     /// Runs an operation with the copy of a key in a free shard, or else with the original. `due` is set to a shard that
     /// should get a copy. The caller holds the lock of the token's objects.
-    pub fn run<T>(
+    pub fn run(
         &self,
         (session, original): (&Session, Handle),
+        operation: (&UseKind, &Mechanism, &[u8]),
         due: &mut Option<usize>,
-        work: impl FnOnce(&Session, Handle) -> Result<T>,
-    ) -> Result<T> {
+        work: impl FnOnce(&Session, Handle) -> Output,
+    ) -> Output {
         let last = LAST_SHARD.get();
         let mut indexes = (last..last + self.count()).map(|index| index % self.count());
         if let Some((index, mut shard)) = indexes.find_map(|index| Some((index, self.0[index].try_lock()?))) {
             LAST_SHARD.set(index);
             match shard.copies.get(&original).copied() {
-                // Unlike other sessions, this one cannot be closed after an error.
-                Some(Some(copy)) => {
-                    return work(&shard.session, copy).inspect_err(|_| shard.session.cancel_operations());
-                }
+                Some(Some(copy)) => return shard.run(copy, operation, work),
                 Some(None) => {}
                 None => *due = shard.count_use(original).then_some(index),
             }
         }
         work(session, original)
+    }
+
+    /// Begins the next signature of the series in this thread's shard. True if it has done so.
+    pub fn prepare_next(&self) -> bool {
+        let Some(mut shard) = self.0.get(LAST_SHARD.get()).and_then(Mutex::try_lock) else { return false };
+        let Shard { session, series, .. } = &mut *shard;
+        let is_due = |series: &&mut Series| series.length >= PREPARE_AFTER_SIGNATURES && !series.is_prepared;
+        let Some(series) = series.as_mut().filter(is_due) else { return false };
+        let mut mechanism = RawMechanism::new(&Mechanism::plain(series.mechanism));
+        series.is_prepared = session.begin(Operation::Sign, &mut mechanism, series.copy).is_ok();
+        series.is_prepared
     }
 
     /// Destroys the copies of an object, and returns whether they are gone. The caller holds the exclusive lock.
@@ -111,6 +143,12 @@ impl Shards {
         self.0.iter().flat_map(of_shard).collect()
     }
 
+    /// True if the first shard's session has begun a signature.
+    #[cfg(test)]
+    pub fn first_signs(&self) -> bool {
+        self.0[0].lock().session.finish(Operation::Sign, &Mechanism::plain(0), &[0; 32]).is_ok()
+    }
+
     /// True if the first shard's slot has this object.
     #[cfg(test)]
     pub fn first_has(&self, copy: Handle) -> bool {
@@ -119,6 +157,39 @@ impl Shards {
 }
 
 impl Shard {
+    fn run(
+        &mut self,
+        copy: Handle,
+        (kind, mechanism, data): (&UseKind, &Mechanism, &[u8]),
+        work: impl FnOnce(&Session, Handle) -> Output,
+    ) -> Output {
+        let is_plain_signature = *kind == UseKind::Sign && mechanism.parameters == Parameters::None;
+        let continued = self
+            .series
+            .take_if(|last| is_plain_signature && (last.copy, last.mechanism) == (copy, mechanism.number));
+        self.end_series();
+        let output = if continued.as_ref().is_some_and(|series| series.is_prepared) {
+            self.session.finish(Operation::Sign, mechanism, data).map_err(Into::into)
+        } else {
+            work(&self.session, copy)
+        };
+        if output.is_err() {
+            // Unlike other sessions, this one cannot be closed after an error.
+            self.session.cancel_operations();
+        } else if is_plain_signature {
+            let length = continued.map_or(1, |series| series.length.saturating_add(1));
+            self.series = Some(Series { copy, mechanism: mechanism.number, length, is_prepared: false });
+            IS_IN_SERIES.set(length >= PREPARE_AFTER_SIGNATURES);
+        }
+        output
+    }
+
+    fn end_series(&mut self) {
+        if self.series.take().is_some_and(|series| series.is_prepared) {
+            self.session.cancel_operations();
+        }
+    }
+
     /// True if the key should get a copy now.
     fn count_use(&mut self, original: Handle) -> bool {
         if self.uses.len() > SHARD_KEYS_MAX {
@@ -131,10 +202,11 @@ impl Shard {
 
     /// A copy stays listed until it is gone, so that the next deletion finds it.
     fn destroy_copy(&mut self, original: Handle) -> Result<bool> {
-        if let Some(Some(copy)) = self.copies.get(&original)
-            && !self.session.destroy_and_check(*copy)?
-        {
-            return Ok(false);
+        if let Some(Some(copy)) = self.copies.get(&original).copied() {
+            self.end_series();
+            if !self.session.destroy_and_check(copy)? {
+                return Ok(false);
+            }
         }
         self.copies.remove(&original);
         Ok(true)
@@ -146,6 +218,18 @@ impl Shard {
             || Vec::from_iter(self.copies.keys().copied())
                 .into_iter()
                 .all(|original| matches!(self.destroy_copy(original), Ok(true)))
+    }
+}
+
+impl Token {
+    /// Lets the token begin the operation that will probably follow this thread's last one. Call it after the answer has
+    /// been sent.
+    pub fn prepare_next_use(&self) {
+        if IS_IN_SERIES.take()
+            && let Some(inner) = self.workers.caller_sessions.token()
+        {
+            inner.shards.prepare_next();
+        }
     }
 }
 

@@ -67,7 +67,7 @@ impl TokenInner {
             let mut due = None;
             let result = self.with_keys([key], |[handle]| {
                 check(handle)?;
-                self.shards.run((session, handle), &mut due, |session, handle| {
+                self.shards.run((session, handle), (kind, mechanism, data), &mut due, |session, handle| {
                     let run = |mechanism: &Mechanism| operate(session, handle, kind, mechanism, data);
                     match with_rfc5649(session, mechanism, kind.function(), run) {
                         // Ed448 needs the parameter that would turn Ed25519 into Ed25519ctx.

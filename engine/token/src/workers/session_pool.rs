@@ -217,6 +217,11 @@ impl CallerSessions {
         Self { inner, calls, size, pool: Mutex::default() }
     }
 
+    /// None once the token is closed.
+    pub fn token(&self) -> Option<Arc<TokenInner>> {
+        self.inner.upgrade()
+    }
+
     /// Runs `work` with a free session. Waits for one for at most the time of a use, and not at all while a
     /// call hangs.
     pub fn with<T>(
@@ -224,7 +229,7 @@ impl CallerSessions {
         share: Share,
         work: impl FnOnce(&TokenInner, &mut WorkerSession) -> Result<T>,
     ) -> Result<T> {
-        let inner = self.inner.upgrade().ok_or(TokenError::Closed)?;
+        let inner = self.token().ok_or(TokenError::Closed)?;
         let mut worker = self.borrow(share)?;
         let result = {
             let _call = self.calls.begin(Work::Use, Clock.now());

@@ -58,6 +58,7 @@ impl HttpConnection {
     /// The answer was sent.
     pub fn end_request(&self) {
         self.counted.lock().1.set_idle(Duration::ZERO);
+        self.server.handler.prepare_next_use();
     }
 
     /// True if it stays open after this request. Strangers do not keep the few connections that they share with members

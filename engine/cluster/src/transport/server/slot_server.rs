@@ -157,6 +157,7 @@ impl ApplicationConnection {
                 return error.to_string();
             }
             slot.set_idle(Duration::ZERO);
+            self.server.handler.prepare_next_use();
         }
         "this member closed it".into()
     }
