@@ -34,6 +34,7 @@ mod slow_tokens; // tokens that take milliseconds for each call
 mod table; // Markdown tables
 mod uses; // uses over TLS, and large data
 mod values; // values and locks, and etcd's
+mod wide; // every feature through every interface
 
 use clap::{Parser, ValueEnum};
 use keyraft_node::exit::{CommandError, Exit};
@@ -94,6 +95,8 @@ enum Bench {
     Openbao,
     /// Signatures, encryptions, reads and writes at the HTTP port, compared with the same requests to OpenBao
     Http,
+    /// Every feature through the module, KMIP, HTTP, the library and the command line, small and large
+    Wide,
     /// Instructions, allocations, system calls and syncs of one call, counted by valgrind
     Counts,
     /// Puts, gets, transactions, locks and watches through the library, compared with etcd
@@ -182,6 +185,9 @@ fn run(options: &Options) -> Result<(), CommandError> {
     if std::env::var_os(partitions::SIGNER).is_some() {
         return partitions::measure().map_err(CommandError::unexpected);
     }
+    if let Ok(setup) = std::env::var(wide::SETUP) {
+        return wide::measure(&setup).map_err(CommandError::unexpected);
+    }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -258,6 +264,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
 }
 
 async fn further_benches(options: &Options) -> Result<(), CommandError> {
+    if options.is_selected(Bench::Wide) {
+        wide::run(options).await.map_err(CommandError::unexpected)?;
+    }
     if options.is_selected(Bench::Scale) {
         scale::run(options).await?;
     }

@@ -101,6 +101,8 @@ pub struct Group {
     pub token_keys: Vec<toml::Table>,
     /// For each member, its HTTP port.
     pub http_ports: Vec<u16>,
+    /// For each member, its KMIP port.
+    pub kmip_ports: Vec<u16>,
 }
 
 impl Group {
@@ -144,6 +146,7 @@ impl Group {
             wrapper: Vec::new(),
             token_keys: Vec::new(),
             http_ports: Vec::new(),
+            kmip_ports: Vec::new(),
         })
     }
 
@@ -196,9 +199,9 @@ impl Group {
         token.extend(self.residency.map(|residency| ("residency".into(), residency.into())));
         token.extend(self.token_keys.get(index).cloned().unwrap_or_default());
         let member = config["member"].as_table_mut().expect("the launcher writes this section");
-        member.extend(
-            self.http_ports.get(index).map(|port| ("http".into(), format!("127.0.0.1:{port}").into())),
-        );
+        for (key, ports) in [("http", &self.http_ports), ("kmip", &self.kmip_ports)] {
+            member.extend(ports.get(index).map(|port| (key.into(), format!("127.0.0.1:{port}").into())));
+        }
         write_private(&path, &config.to_string())?;
         let socket = SocketClient::new(home.join("sock"));
         self.members.push(Member { name, home, socket, process: None });

@@ -1,0 +1,153 @@
+//! The HTTP port. Its keys are key rings, and its values are KV secrets.
+
+use super::Setup;
+use super::call::{Answer, Call, Interface, KeyKind, Lacking, ROTATED};
+use crate::Fallible;
+use crate::members::STEP_LIMIT;
+use keyraft_launcher::http::{Connection, client_config, format_request};
+use keyraft_node::encoding::Encoding;
+use rustls::ClientConfig;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+pub struct Http {
+    tls: Arc<ClientConfig>,
+    port: u16,
+    connection: Connection,
+    token: String,
+}
+
+/// The TLS settings of the client of both ports.
+pub fn port_client(setup: &Setup) -> Fallible<Arc<ClientConfig>> {
+    let [authority, certificate, key] =
+        ["authority.pem", "certificate.pem", "key.pem"].map(|name| setup.port_client.join(name));
+    Ok(client_config(&authority, Some((&certificate, &key)))?.into())
+}
+
+fn base64(bytes: &[u8]) -> Fallible<String> {
+    Ok(String::from_utf8(Encoding::Base64.encode(bytes))?)
+}
+
+fn text(value: &Value) -> Fallible<Answer> {
+    Ok(Answer::Bytes(value.as_str().ok_or("the answer lacks its result")?.into()))
+}
+
+fn decoded(value: &Value) -> Fallible<Answer> {
+    Ok(Answer::Bytes(Encoding::Base64.decode(&text(value)?.bytes()?, "the result")?))
+}
+
+fn ring_type(kind: KeyKind) -> Fallible<Value> {
+    Ok(match kind {
+        KeyKind::P256 => json!({"type": "ecdsa-p256"}),
+        KeyKind::Rsa => json!({"type": "rsa-2048"}),
+        KeyKind::Ed25519 => json!({"type": "ed25519"}),
+        KeyKind::Hmac => json!({"type": "hmac", "key_size": 32}),
+        KeyKind::Aes => json!({"type": "aes256-gcm96"}),
+        KeyKind::MlDsa => return Err(Lacking.into()),
+    })
+}
+
+impl Http {
+    pub fn open(setup: &Setup) -> Fallible<Self> {
+        let mut http = Self::log_in(port_client(setup)?, setup.http_port)?;
+        for kind in KeyKind::ALL.into_iter().filter(|kind| ring_type(*kind).is_ok()) {
+            http.call(Call::Create(kind, kind.label()))?;
+        }
+        Ok(http)
+    }
+
+    fn log_in(tls: Arc<ClientConfig>, port: u16) -> Fallible<Self> {
+        let connection = Connection::open(tls.clone(), port, STEP_LIMIT)?;
+        let mut http = Self { tls, port, connection, token: String::new() };
+        let login = http.send("POST", "auth/cert/login", "{}")?;
+        http.token = login["auth"]["client_token"].as_str().ok_or("the login has no token")?.into();
+        Ok(http)
+    }
+
+    /// Null if there is no result, or no such key.
+    fn send(&mut self, method: &str, path: &str, body: &str) -> Fallible<Value> {
+        match self.connection.send(&format_request(method, path, &self.token, body))? {
+            (200, body) => Ok(serde_json::from_str(body)?),
+            (204, _) => Ok(Value::Null),
+            (404, _) if method == "GET" => Ok(Value::Null),
+            (status, body) => Err(format!("{path} was answered with status {status}: {body}").into()),
+        }
+    }
+
+    /// Returns the `data` of the answer.
+    fn post(&mut self, path: &str, body: &Value) -> Fallible<Value> {
+        Ok(self.send("POST", path, &body.to_string())?.get_mut("data").map(Value::take).unwrap_or_default())
+    }
+
+    fn count(&mut self, path: &str) -> Fallible<Answer> {
+        Ok(Answer::Number(self.send("LIST", path, "")?["data"]["keys"].as_array().map_or(0, Vec::len)))
+    }
+}
+
+/// The route that signs with a key, and the field of its result.
+fn signing(kind: KeyKind) -> Fallible<(&'static str, &'static str)> {
+    ring_type(kind).map(|_| if kind.is_pair() { ("sign", "signature") } else { ("hmac", "hmac") })
+}
+
+impl Interface for Http {
+    fn call(&mut self, call: Call<'_>) -> Fallible<Answer> {
+        let aes = KeyKind::Aes.label();
+        match call {
+            Call::Random(bytes) => {
+                decoded(&self.post("transit/random", &json!({"bytes": bytes}))?["random_bytes"])
+            }
+            Call::Sign(kind, data) => {
+                let (route, field) = signing(kind)?;
+                text(
+                    &self.post(
+                        &format!("transit/{route}/{}", kind.label()),
+                        &json!({"input": base64(data)?}),
+                    )?[field],
+                )
+            }
+            Call::Verify(kind, data, signature) => {
+                let mut body = json!({"input": base64(data)?});
+                body[signing(kind)?.1] = str::from_utf8(signature)?.into();
+                let valid = self.post(&format!("transit/verify/{}", kind.label()), &body)?["valid"].as_bool();
+                Ok(Answer::Number(valid.ok_or("the answer lacks its result")?.into()))
+            }
+            Call::Encrypt(data) | Call::RingEncrypt(data) => text(
+                &self.post(&format!("transit/encrypt/{aes}"), &json!({"plaintext": base64(data)?}))?["ciphertext"],
+            ),
+            Call::Decrypt(data) | Call::RingDecrypt(data) => {
+                let body = json!({"ciphertext": str::from_utf8(data)?});
+                decoded(&self.post(&format!("transit/decrypt/{aes}"), &body)?["plaintext"])
+            }
+            Call::Create(kind, name) => {
+                self.post(&format!("transit/keys/{name}"), &ring_type(kind)?).map(|_| Answer::Done)
+            }
+            Call::Find(_, name) => {
+                let found = self.send("GET", &format!("transit/keys/{name}"), "")?;
+                Ok(Answer::Number((found["data"]["name"] == name).into()))
+            }
+            Call::List => self.count("transit/keys"),
+            Call::Delete(name) => {
+                self.post(&format!("transit/keys/{name}/config"), &json!({"deletion_allowed": true}))?;
+                self.send("DELETE", &format!("transit/keys/{name}"), "").map(|_| Answer::Done)
+            }
+            Call::Rotate => {
+                let version =
+                    self.post(&format!("transit/keys/{ROTATED}/rotate"), &json!({}))?["latest_version"]
+                        .as_u64();
+                Ok(Answer::Number(version.ok_or("the answer has no version")?.try_into()?))
+            }
+            Call::Put(name, content) => self
+                .post(&format!("secret/data/{name}"), &json!({"data": {"text": content}}))
+                .map(|_| Answer::Done),
+            Call::Get(name) => {
+                text(&self.send("GET", &format!("secret/data/{name}"), "")?["data"]["data"]["text"])
+            }
+            Call::ListValues(prefix) => self.count(&format!("secret/metadata/{prefix}")),
+            Call::LogIn => {
+                *self = Self::log_in(self.tls.clone(), self.port)?;
+                Ok(Answer::Done)
+            }
+            _ => Err(Lacking.into()),
+        }
+    }
+}

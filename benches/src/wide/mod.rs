@@ -1,0 +1,152 @@
+//! Every feature through every interface, with small and large inputs, and in a small and a large group. Each row is
+//! written once in `rows`, as calls that an interface translates, so all columns have the same work and the same checks.
+//!
+//! A second process measures, because the module takes its configuration from the environment.
+
+mod call; // what an interface is asked
+mod command; // the command line
+mod http; // OpenBao's interface
+mod kmip; // KMIP 2.0
+mod library; // the crate keyraft
+mod module; // PKCS#11
+mod operator; // the rows that only commands have
+mod rows; // the rows that interfaces share
+
+use crate::members::Group;
+use crate::table::{self, print_progress};
+use crate::{Fallible, Options};
+use call::{Interface, Lacking};
+use command::CommandLine;
+use keyraft_launcher::free_port;
+use rows::{Meter, Row};
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The environment variable of the measuring process, with its [`Setup`].
+pub const SETUP: &str = "KEYRAFT_BENCH_WIDE";
+const MEMBERS: usize = 3;
+const COLUMNS: [&str; 7] = ["feature", "size", "module", "KMIP", "HTTP", "library", "command line"];
+
+/// How the measuring process reaches the group.
+#[derive(Serialize, Deserialize)]
+struct Setup {
+    is_quick: bool,
+    /// The directory of a follower, which has the files of the run too. Most callers of a group are at a follower.
+    home: PathBuf,
+    http_port: u16,
+    kmip_port: u16,
+    /// The configuration of the module and the library.
+    application: PathBuf,
+    /// The folder of the client of both ports.
+    port_client: PathBuf,
+}
+
+/// Forms the group, and lets the measuring process print the tables.
+pub async fn run(options: &Options) -> Fallible<()> {
+    print_progress("wide: starting three members");
+    let mut group = Group::empty(options, "embedded")?;
+    [group.http_ports, group.kmip_ports] = [(); 2].map(|()| (0..MEMBERS).map(|_| free_port()).collect());
+    let recovery_key = group.create_recovery_key().await?;
+    group.start_members(MEMBERS, &["--recovery-key", &recovery_key]).await?;
+    for index in 0..MEMBERS {
+        group.wait_in_sync(index).await?;
+    }
+    let follower = (group.primary().await? + 1) % MEMBERS;
+    let setup = Setup {
+        is_quick: options.quick,
+        home: group.home(follower).into(),
+        http_port: group.http_ports[follower],
+        kmip_port: group.kmip_ports[follower],
+        application: group.add_application().await?,
+        port_client: group.home(follower).join("ports"),
+    };
+    let status = tokio::process::Command::new(keyraft_node::process::own_path()?)
+        .env(SETUP, serde_json::to_string(&setup)?)
+        .env("KEYRAFT_CONFIG", &setup.application)
+        .env("XDG_CACHE_HOME", setup.home.join("cache"))
+        .kill_on_drop(true)
+        .status()
+        .await?;
+    if status.success() { Ok(()) } else { Err(format!("the measuring process has failed: {status}").into()) }
+}
+
+/// A row with its name, its size, and the time of one call in each interface that has the feature.
+type Measured = (String, String, [Option<Duration>; 5]);
+
+/// The measuring process.
+pub fn measure(setup: &str) -> Fallible<()> {
+    let setup: Setup = serde_json::from_str(setup)?;
+    let commands = CommandLine::new(&setup.home);
+    operator::prepare(&commands)?;
+    let mut interfaces: [Box<dyn Interface>; 5] = [
+        Box::new(module::Module::open()?),
+        Box::new(kmip::Kmip::open(&setup)?),
+        Box::new(http::Http::open(&setup)?),
+        Box::new(library::Library::open(&setup)?),
+        Box::new(CommandLine::new(&setup.home)),
+    ];
+    let mut measure = |row: Row, size: String| -> Fallible<Measured> {
+        print_progress(format!("wide: {} {size}", row.name()));
+        let mut times = [None; 5];
+        for ((interface, time), column) in interfaces.iter_mut().zip(&mut times).zip(&COLUMNS[2..]) {
+            *time = match Meter::new(interface.as_mut(), &commands, setup.is_quick).measure(row) {
+                Err(error) if error.is::<Lacking>() => None,
+                result => Some(result.map_err(|error| format!("{}, {column}: {error}", row.name()))?),
+            };
+        }
+        Ok((row.name(), size, times))
+    };
+    let mut measured = Vec::new();
+    for row in rows::by_input() {
+        measured.push(measure(row, row.input())?);
+    }
+    let mut stages = Vec::new();
+    for count in [10, if setup.is_quick { 100 } else { 2_000 }] {
+        let mut stage = operator::fill(&commands, count)?;
+        for row in rows::by_group(count) {
+            stage.push(measure(row, format!("group of {count}"))?);
+        }
+        stage.extend(operator::measure(&commands, setup.is_quick, count)?);
+        stages.push(stage);
+    }
+    measured
+        .extend(stages[0].iter().zip(&stages[1]).flat_map(|(small, large)| [small.clone(), large.clone()]));
+    table::print(
+        "Every interface: ms for a call, and times the interface's fastest",
+        &COLUMNS,
+        &cells(&measured),
+    );
+    Ok(())
+}
+
+fn cells(measured: &[Measured]) -> Vec<Vec<String>> {
+    let cell = |(column, time): (usize, &Option<Duration>)| {
+        let fastest = measured.iter().filter_map(|(.., times)| times[column]).min();
+        time.zip(fastest).map_or(String::new(), |(time, fastest)| {
+            let millis = time.as_secs_f64() * 1e3;
+            let decimals = if millis < 10.0 { 2 } else { 0 };
+            format!("{millis:.decimals$} ({:.0})", time.div_duration_f64(fastest))
+        })
+    };
+    let row = |(name, size, times): &Measured| {
+        [name.clone(), size.clone()].into_iter().chain(times.iter().enumerate().map(cell)).collect()
+    };
+    measured.iter().map(row).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_time_is_compared_with_the_fastest_of_its_column() {
+        let row = |first, last: Option<u64>| {
+            let times = [Some(first), None, None, None, last].map(|time| time.map(Duration::from_micros));
+            (String::new(), String::new(), times)
+        };
+        let cells = cells(&[row(50, None), row(2_000, Some(12_300))]);
+        assert_eq!(cells[0][2..], ["0.05 (1)", "", "", "", ""]);
+        assert_eq!(cells[1][2..], ["2.00 (40)", "", "", "", "12 (1)"]);
+    }
+}

@@ -1,0 +1,153 @@
+//! The rows that only commands have. Some of them give the group its size.
+
+use super::call::{KeyKind, ROTATED, WRAPPED_KEY, WRAPPING_KEY};
+use super::command::{CommandLine, puts};
+use super::rows::{VALUES_EACH, WRAP_EXAMPLE, check, median_time, unique};
+use super::{MEMBERS, Measured};
+use crate::Fallible;
+use crate::members::PIN;
+use crate::table::print_progress;
+use keyraft_core::clock::Clock;
+use keyraft_launcher::{MemberFiles, TokenLibrary, free_port};
+use std::time::Duration;
+
+/// The directory of a [group](crate::members::Group) has these files beside those of its members.
+const RECOVERY_KEY: &str = "../offline/recovery.key";
+const SO_PIN: &str = "../so-pin";
+const DOMAIN_SECRET: &str = "../domain-secret";
+
+/// A group has one client for this many key rings, and as many keys in a second partition as it has rings.
+const RINGS_EACH_CLIENT: usize = 5;
+
+/// Creates the keys of the rows, and the client of the ports.
+pub fn prepare(commands: &CommandLine) -> Fallible<()> {
+    let keys = KeyKind::ALL.map(|kind| format!("key create {} --label {}", kind.key_type(), kind.label()));
+    let others = [
+        format!("key create aes:256 --label {ROTATED}"),
+        "key create ec:p256 --label audited --protect".into(),
+        "client add ports --kmip --partition default --keys protected --out ports".into(),
+    ];
+    for line in keys.iter().chain(&others) {
+        commands.run(line, b"")?;
+    }
+    for (label, value) in [WRAPPING_KEY, WRAPPED_KEY].into_iter().zip(WRAP_EXAMPLE) {
+        let flag = if label == WRAPPED_KEY { " --extractable" } else { "" };
+        commands
+            .run(&format!("key import aes:256 --encoding hex --label {label}{flag}"), value.as_bytes())?;
+    }
+    Ok(())
+}
+
+/// Times a command whose output must have a text this many times.
+fn time(
+    commands: &CommandLine,
+    line: &str,
+    input: &[u8],
+    (text, count): (&str, usize),
+) -> Fallible<Duration> {
+    let begin = Clock.now();
+    let output = commands.run(line, input)?;
+    let took = Clock.now() - begin;
+    let output = String::from_utf8(output)?;
+    let beginning = String::from_iter(output.chars().take(500));
+    check(
+        output.matches(text).count() == count,
+        &format!("'{line}' lacks {count} of '{text}': {beginning}"),
+    )?;
+    Ok(took)
+}
+
+fn row(name: &str, size: String, time: Duration) -> Measured {
+    print_progress(format!("wide: {name} {size}"));
+    (name.into(), size, [None, None, None, None, Some(time)])
+}
+
+/// Adds this many key rings, with the keys, clients and values that belong to them. Each step is timed once.
+pub fn fill(commands: &CommandLine, count: usize) -> Fallible<Vec<Measured>> {
+    let grant = "login = 'certificate'\ngrants = [{ partition = 'default', role = 'user' }]";
+    let (mut rows, mut all) = (Vec::new(), String::new());
+    for (kind, table, content, count) in [
+        ("key", format!("partitions.of-{count}.keys"), "type = 'ec:p256'", count),
+        ("key-ring", "partitions.default.key_rings".into(), "", count),
+        ("client", "clients".into(), grant, count / RINGS_EACH_CLIENT),
+    ] {
+        let file =
+            String::from_iter((0..count).map(|it| format!("[{table}.{kind}-{count}-{it}]\n{content}\n")));
+        let took =
+            time(commands, "apply - --out clients", file.as_bytes(), (&format!("create {kind} "), count))?;
+        rows.push(row(&format!("apply, new {kind}s"), count.to_string(), took));
+        all += &file;
+    }
+    let took = time(commands, "apply -", all.as_bytes(), ("there is nothing to change", 1))?;
+    rows.push(row("apply all three again", format!("group of {count}"), took));
+    let names = Vec::from_iter((0..count * VALUES_EACH).map(|it| format!("of-{count}/{it}")));
+    let took = time(
+        commands,
+        "value import -",
+        &puts(&names, &unique(100)),
+        (&format!("{} values", names.len()), 1),
+    )?;
+    rows.push(row("import values", names.len().to_string(), took));
+    Ok(rows)
+}
+
+/// The commands whose time could depend on the size of the group.
+pub fn measure(commands: &CommandLine, is_quick: bool, count: usize) -> Fallible<Vec<Measured>> {
+    let (backup, key) = (format!("{count}.backup --recovery-key {RECOVERY_KEY}"), format!("key-{count}-0"));
+    commands.run(&format!("backup create {count}.backup"), b"")?;
+    std::fs::write(commands.home.join("audited"), commands.run("key sign audited", key.as_bytes())?)?;
+    let (clients, listed) = (count / RINGS_EACH_CLIENT, format!("of-{count}/"));
+    let (of_clients, of_keys) = (format!("client-{clients}-"), format!("[partitions.of-{count}.keys."));
+    let (mut rows, size) = (Vec::new(), format!("group of {count}"));
+    // A `*` stands for a new name.
+    for (name, line, expected) in [
+        (
+            "request a certificate",
+            String::from("key csr P-256 --subject /CN=*"),
+            ("BEGIN CERTIFICATE REQUEST", 1),
+        ),
+        ("add a client", "client add * --out clients/*".into(), ("/key.pem", 1)),
+        ("list clients", "client list".into(), (&*of_clients, clients)),
+        ("list key rings", "key-ring list".into(), (&*format!("key-ring-{count}-"), count)),
+        ("export values", format!("value export {listed}"), (&*listed, count * VALUES_EACH)),
+        ("export the group", "export".into(), (&*of_keys, count)),
+        ("check", "--json check".into(), ("\"findings\": []", 1)),
+        ("deep check", "--json check --deep".into(), ("\"findings\": []", 1)),
+        ("export the audit log", "audit export --all".into(), ("\"action\":\"member start\"", MEMBERS)),
+        ("find a signature in it", "--json audit find audited --key audited".into(), ("\"made\"", 1)),
+        ("verify a backup", format!("--json backup verify {backup}"), ("\"group\"", 1)),
+        ("rotate the SMK", "--json smk rotate --wait".into(), ("\"rotating\": false", 1)),
+    ] {
+        let once = || time(commands, &line.replace('*', &unique(0)), b"", expected);
+        rows.push(row(name, size.clone(), median_time(is_quick, once)?));
+    }
+    rows.push(row(
+        "restore a key",
+        size.clone(),
+        median_time(is_quick, || restore_key(commands, &backup, &key))?,
+    ));
+    rows.push(row("restore the group", size, median_time(is_quick, || restore_group(commands, count))?));
+    Ok(rows)
+}
+
+/// Into a new partition, so that the first one keeps its size.
+fn restore_key(commands: &CommandLine, backup: &str, label: &str) -> Fallible<Duration> {
+    let partition = unique(0);
+    commands.run(&format!("partition create {partition}"), b"")?;
+    let line = format!("backup restore {backup} --key label:{label} --partition {partition}");
+    time(commands, &line, b"", (" as object ", 2))
+}
+
+/// Creates the first member of another group, which is never started.
+fn restore_group(commands: &CommandLine, count: usize) -> Fallible<Duration> {
+    let (name, listen) = (&unique(0), &format!("127.0.0.1:{}", free_port()));
+    let (home, domain_secret) = (commands.home.with_file_name(name), &commands.home.join(DOMAIN_SECRET));
+    let library = TokenLibrary::Embedded;
+    MemberFiles { name, listen, library, pin: PIN, domain: "bench", domain_secret, sections: "" }
+        .write(&home)?;
+    std::fs::copy(commands.home.join(format!("{count}.backup")), home.join("backup"))?;
+    let line = format!(
+        "backup restore backup --recovery-key {RECOVERY_KEY} --create-token --token-so-pin-file {SO_PIN}"
+    );
+    time(&CommandLine::new(&home), &line, b"", ("the only one of epoch", 1))
+}
