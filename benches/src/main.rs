@@ -99,6 +99,8 @@ enum Bench {
     Wide,
     /// Instructions, allocations, system calls and syncs of one call, counted by valgrind
     Counts,
+    /// The locks and atomic words that the threads of two callers share, counted by single steps
+    Locks,
     /// Puts, gets, transactions, locks and watches through the library, compared with etcd
     Values,
     /// The size of the data directories while one value is overwritten, compared with its bound
@@ -216,6 +218,9 @@ async fn benches(options: &Options) -> Result<(), CommandError> {
     }
     if options.is_selected(Bench::Counts) {
         counts::run(options).await.map_err(CommandError::unexpected)?;
+    }
+    if options.is_selected(Bench::Locks) {
+        counts::locks::run(options).await.map_err(CommandError::unexpected)?;
     }
     if options.is_selected(Bench::Values) {
         values::run(options).await?;

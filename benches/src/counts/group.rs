@@ -12,7 +12,8 @@ use std::time::Duration;
 
 /// With rarer heartbeats, the members would often look for a primary over new connections.
 const TIMINGS: &str = "[timings]\nheartbeat_ms = 150\nelection_min_ms = 6000\nelection_max_ms = 8000\n";
-const TOKEN_TIMINGS: &str = "health_interval_ms = 600000\nuse_timeout_ms = 60000\nwrite_timeout_ms = 60000";
+pub const TOKEN_TIMINGS: &str =
+    "health_interval_ms = 600000\nuse_timeout_ms = 60000\nwrite_timeout_ms = 60000";
 /// A multiple of the timers' intervals.
 const IDLE_TIME: Duration = Duration::from_secs(4);
 /// The followers still work on the last call when the caller has its answer.

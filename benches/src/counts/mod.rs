@@ -6,6 +6,7 @@
 
 mod callgrind; // processes under valgrind
 mod group; // the members and the application
+pub mod locks; // what the threads of a process share
 mod parse; // valgrind's output
 
 use crate::application::Call;

@@ -50,7 +50,14 @@ pub async fn run(options: &Options) -> Fallible<()> {
 pub async fn run_http(options: &Options) -> Fallible<()> {
     print_progress("http: starting three members and three OpenBao servers");
     let cluster = Cluster::form(options).await?;
-    let (mut group, ports) = (Group::empty(options, "embedded")?, std::array::from_fn(|_| free_port()));
+    let mut group = Group::empty(options, "embedded")?;
+    let side = Side::Http(start_with_http_ports(&mut group).await?);
+    rates::run(options, &Systems { group, side, cluster }, &rates::HTTP).await
+}
+
+/// Starts three members of an empty group, with a client and what its calls need.
+pub async fn start_with_http_ports(group: &mut Group) -> Fallible<Target> {
+    let ports = std::array::from_fn(|_| free_port());
     group.http_ports = ports.to_vec();
     group.start_members(3, &[]).await?;
     for index in 0..3 {
@@ -65,5 +72,5 @@ pub async fn run_http(options: &Options) -> Fallible<()> {
     let target =
         Target { ports, active, authority: folder.join("authority.pem"), token, routing: Routing::Active };
     target.fill()?;
-    rates::run(options, &Systems { group, side: Side::Http(target), cluster }, &rates::HTTP).await
+    Ok(target)
 }
