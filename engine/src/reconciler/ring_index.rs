@@ -124,9 +124,12 @@ impl RingIndex {
     /// A number that grows with each change of a ring's versions. A change is answered only when the members in sync have
     /// it here, but a new version may then still be pending. So it is None during that time.
     pub fn marker(&self, partition: PartitionId, name: &RingName) -> Option<u64> {
-        let is_pending =
-            self.pending.values().any(|(of, ring)| ring == name && of.is_none_or(|of| of == partition));
-        self.get(partition, name).filter(|_| !is_pending).map(|ring| ring.changed)
+        self.get(partition, name).filter(|_| !self.is_pending(partition, name)).map(|ring| ring.changed)
+    }
+
+    /// True while a part of a ring with this name is being created.
+    pub fn is_pending(&self, partition: PartitionId, name: &RingName) -> bool {
+        self.pending.values().any(|(of, ring)| ring == name && of.is_none_or(|of| of == partition))
     }
 
     pub fn get(&self, partition: PartitionId, name: &RingName) -> Option<&IndexedRing> {

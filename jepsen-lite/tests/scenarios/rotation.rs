@@ -2,8 +2,8 @@
 
 use crate::harness::*;
 use cryptoki_sys::CKM_AES_GCM;
-use keyraft_client::objects::create_request;
-use keyraft_client::objects::rings::{Ring, RingChange, RingSettings, RingSpec};
+use keyraft_client::objects::rings::{Listing, Ring, RingChange, RingSettings, RingSpec, RingVersion};
+use keyraft_client::objects::{NewObject, create_request};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, Generation, GroupOption, KeyAlgorithm, Mechanism,
     ObjectId, Parameters, RingRecord, RotationInterval, RotationReason, UseKind,
@@ -303,5 +303,35 @@ fn change_of_settings_outlasts_the_deletion_of_the_newest_version() {
         let objects = group.socket(2).objects();
         let listing = group.run(async move { ring().describe(&objects).await }).expect("exists");
         assert_eq!((listing.versions.len(), listing.settings.rotation_seconds), (1, 3600));
+    });
+}
+
+#[test]
+fn restored_version_does_not_enter_a_ring_that_begins_at_the_same_time() {
+    scenario(3, |group| {
+        let ring = || Ring::new("orders".parse().expect("is a name"));
+        let (spec, objects) = (RingSpec::new(KeyAlgorithm::Aes { bits: 256 }), group.socket(0).objects());
+        let old = group.run(async move { ring().create(&objects, &spec).await }).expect("is created").0;
+        let old = old.versions[0].key.object;
+        group.run(group.socket(0).delete(old)).expect("is deleted");
+        // The new ring has found its name free, and is not proposed yet.
+        group.hold_at("create.prepared");
+        let objects = group.socket(1).objects();
+        let creation = group.spawn(async move {
+            let version = RingVersion { ring: "orders".parse().expect("is a name"), number: 1, random: 7 };
+            let new = [(NewObject::Generated(spec.algorithm), spec.template(&version, None))];
+            objects.create_together(&new, &Listing::of(version.ring, Vec::new()).condition()).await
+        });
+        group.wait_held_at("create.prepared");
+        let objects = group.socket(2).objects();
+        let restore = group.spawn(async move { objects.restore(&[old]).await });
+        group.advance(Duration::from_millis(200));
+        group.release("create.prepared");
+        group.finish(creation).expect("is answered").expect("has the name");
+        let refusal = group.finish(restore).expect_err("is refused");
+        assert!(refusal.message.contains("another key ring"), "{refusal}");
+        let objects = group.socket(0).objects();
+        let listing = group.run(async move { ring().describe(&objects).await }).expect("exists");
+        assert_eq!(listing.versions.len(), 1);
     });
 }

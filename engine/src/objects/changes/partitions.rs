@@ -51,6 +51,16 @@ impl Objects {
             let name = name.ok_or_else(|| rejection_failure(&Rejection::NoSuchObject(*object)))?;
             let content = self.keyring.content(name)?;
             self.names.check_known(&content, Origin::Elsewhere, &permit)?;
+            // That key may begin another ring with the name.
+            if let Some(version) = version_of(&content.record)
+                && self.lookup.read_rings(|rings| rings.is_pending(permit.partition(), &version.ring))
+            {
+                let text = format!(
+                    "the key ring '{}' of the other partition is getting a key: try again",
+                    version.ring
+                );
+                return Err(ApiError::new(FailureKind::Busy, text));
+            }
             self.names.check_same_ring(permit.partition(), &content.record)?;
             // A move keeps the record of a version, whose settings could then replace those of the ring there.
             if let Some(version) = version_of(&content.record)

@@ -325,11 +325,20 @@ impl Creation {
                 return self.created(context.id, state).await;
             }
             self.quotas.check_object_quota(&author, source.count())?;
+            // A version is checked against its ring, so no other ring may take the name before it is proposed.
+            let ring = match source.transferred_version(to.origin) {
+                Some(version) => {
+                    let ring = Box::pin(self.names.ring_of(to.permit.partition(), &version));
+                    Some(self.cx.run_until(until, ring).await?.condition)
+                }
+                None => None,
+            };
+            let condition = to.condition.or(ring.as_ref());
             let expected = self.cx.consensus.expect_proposal();
             let (mut objects, names) =
                 self.cx.run_until(until, Box::pin(self.new_objects(source, to))).await?;
             // A condition needs an entry of its own first, which must not wait for this one.
-            let expected = to.condition.is_none().then_some(expected);
+            let expected = condition.is_none().then_some(expected);
             self.quotas.assign_owner(&mut objects, &author)?;
             step_ended("generate");
             let put = names.map(|is_in_protected_ring| {
@@ -341,7 +350,7 @@ impl Creation {
                     ApiResult::Ok(self.audit.carry(to.permit.command(context, change)).await)
                 })
             });
-            let outcome = match (to.condition, put) {
+            let outcome = match (condition, put) {
                 (Some(condition), put) => {
                     let put = async move { put?.await };
                     Box::pin(self.names.propose_if(condition, to.permit, &context, put, until)).await?
@@ -357,6 +366,7 @@ impl Creation {
                 | CommandResult::Rejected(Rejection::StaleGeneration(_)) => {}
                 // The proposal took so long that the members' copies counted as abandoned.
                 CommandResult::Rejected(Rejection::IdNotFree(_)) => {}
+                CommandResult::Request(RequestState::Created(ids)) if ids.is_empty() && ring.is_some() => {}
                 CommandResult::Request(state) => {
                     let created = self.created(context.id, state).await;
                     step_ended("finalize");
@@ -379,7 +389,7 @@ impl Creation {
         }
         Err(ApiError::new(
             FailureKind::Busy,
-            "the group's SMK keeps changing, or its primary is overloaded: try again",
+            "the group's SMK or the key's ring keeps changing, or its primary is overloaded: try again",
         ))
     }
 

@@ -14,7 +14,7 @@ use keyraft_core::domain::{
 };
 use keyraft_core::limits;
 use keyraft_policy::key_uses::{KeyUsage, check_trusted, may_see_private, may_touch, may_unwrap, may_use};
-use keyraft_policy::names::Origin;
+use keyraft_policy::names::{Origin, version_of};
 use keyraft_policy::{Caller, ObjectFlags, Permit, key_owner, usages};
 use keyraft_protocol::{ApiError, ApiResult, Batch, BatchPart, CreateMethod, FailureKind, KeyRef, Role};
 use keyraft_state::State;
@@ -450,6 +450,17 @@ impl ObjectSource {
     /// True for the sources of restores, copies and adoptions.
     pub(crate) fn existed_before(&self) -> bool {
         matches!(self, Self::Record { .. } | Self::Delegated(_) | Self::Kept(_))
+    }
+
+    /// The version of a key ring that is restored, or copied from another group.
+    pub(crate) fn transferred_version(&self, origin: Origin<'_>) -> Option<RingVersion> {
+        match (self, origin) {
+            (Self::Kept(kept), _) => kept.iter().find_map(|(_, content)| version_of(&content.record)),
+            (Self::Delegated(contents), Origin::Transferred) => {
+                contents.iter().find_map(|(_, content)| version_of(&content.record))
+            }
+            _ => None,
+        }
     }
 
     /// False for objects without a wrapped key, such as certificates, and for those of another member's token.
