@@ -29,12 +29,12 @@
 //! requests share. The use of a key does not wait until its record is synced, because that would limit a caller to the
 //! rate of the disk.
 //!
-//! **The frequent changes share the sync of their log entry.** These are the keys that applications generate, and the values
-//! that they change, at the primary. Their first record cannot be synced beside the Raft round, because the other members
+//! **The frequent changes share the sync of their log entry.** These generate a key or change values, and are received by
+//! the primary. Their first record cannot be synced beside the Raft round, because the other members
 //! can commit the entry without this one's disk. So the entry carries that record (`recording/carried.rs`). A change that
 //! needs approval, and all changes with `audit_full = stop`, wait for both records.
 //!
-//! **Other changes of values wait only for their first record.** It has the request id, by which the member learns the outcome
+//! **At another member, a change of values waits only for its first record.** It has the request id, by which the member learns the outcome
 //! again after a crash (`recording/late_results.rs`).
 //!
 //! **One chain, with a second link for each partition.** A chain for each partition would need a sync and a head for

@@ -4,6 +4,7 @@
 mod harness; // what scenarios are written with
 
 mod access_tokens; // logins that expire
+mod audit; // records that travel in the entries of their changes
 mod changes; // creations and deletions while the primary fails
 mod elections; // who is the primary, and when
 mod failover; // the calls of applications while members fail

@@ -84,10 +84,6 @@ impl AuditLog {
     pub fn forget_login(&self, connection: ConnectionId) {
         self.certificate_logins.lock().remove(&connection);
         self.sudo_users.lock().remove(&connection);
-        // A script may read the log as soon as its program has ended.
-        if self.carried.lock().has_open() {
-            self.awaited.notify_one();
-        }
     }
 
     /// Remembers what a command claims, for as long as this connection is open.

@@ -1,11 +1,11 @@
-//! Lets the first record of an application's change travel in the change's entry, so that both share the sync of the Raft log.
+//! Lets the first record of a frequent change travel in the change's entry, so that both share the sync of the Raft log.
 //!
 //! The record is queued as always, but nobody waits for it. It is *deferred* until the task of its request has an effect: a
 //! proposal takes it along or waits for it, and so does forwarding. The state keeps it until this member says that both
 //! records are in its audit log. The next entry with a record says that, so it usually costs no entry of its own.
 //! `late_results` writes what a crash has lost.
 
-use super::requests::{generates_key, slot_request};
+use super::requests::takes_one_entry;
 use crate::audit::{AuditLog, Record};
 use crate::context::{calls, internal};
 use crate::timer::next_tick;
@@ -13,7 +13,7 @@ use crate::transport::random_bytes;
 use keyraft_core::domain::{Feature, GroupId, LogIndex, MemberId};
 use keyraft_core::limits;
 use keyraft_custody::envelope::{open_bytes, seal_bytes};
-use keyraft_protocol::{ApiResult, ClientRequest, SlotRequest};
+use keyraft_protocol::{ApiResult, ClientRequest};
 use keyraft_state::{CarriedRecord, Command, State};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -81,10 +81,6 @@ impl Carried {
         self.open.retain(|_, it| Arc::strong_count(it) > 1 || it.position.load(Ordering::SeqCst) > synced);
     }
 
-    pub(super) fn has_open(&self) -> bool {
-        !self.open.is_empty()
-    }
-
     pub(super) fn is_of_this_process(&self, record: &CarriedRecord) -> bool {
         Some(record.process) == self.process
     }
@@ -107,12 +103,6 @@ fn context(group: GroupId, member: MemberId, process: u64, number: u64) -> Vec<u
     [&b"audit record"[..], &group.0, numbers.as_flattened()].concat()
 }
 
-/// True for an application's request whose only effect is one entry. A command's records are in the log when it ends.
-fn may_be_carried(request: &ClientRequest) -> bool {
-    matches!(request, ClientRequest::Slot(call) if !call.is_to_member_slot())
-        && (generates_key(request) || matches!(slot_request(request), Some(SlotRequest::Values(_))))
-}
-
 impl AuditLog {
     /// None if a request has to wait for its first record, which has this position in the queue.
     pub(super) fn defer(
@@ -121,7 +111,7 @@ impl AuditLog {
         record: &Record,
         position: Option<u64>,
     ) -> Option<Arc<DeferredRecord>> {
-        if !may_be_carried(request) || !self.cx.leads() || self.stops_without_audit() {
+        if !takes_one_entry(request) || !self.cx.leads() || self.stops_without_audit() {
             return None;
         }
         let after = {

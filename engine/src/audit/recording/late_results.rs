@@ -65,17 +65,21 @@ fn missing_results(dir: &Path, results: Vec<(u64, Record)>) -> io::Result<Vec<Re
     let name =
         |record: &Record| (record.request, record.details.get(WRITE).and_then(|it| it.parse::<u64>().ok()));
     let mut missing = BTreeMap::from_iter(results.into_iter().map(|(_, record)| (name(&record), record)));
+    // The numbers of requests begin again with the next process, which may have written the results late.
+    let (mut is_same_process, mut late) = (true, BTreeSet::new());
     for line in read_log(dir, after)? {
-        let Some(record) = line?.record else { continue };
-        // The numbers of requests begin again.
-        if missing.is_empty() || record.action == MEMBER_START {
-            break;
-        }
-        if record.outcome != Outcome::Requested {
+        let Some(mut record) = line?.record else { continue };
+        is_same_process &= record.action != MEMBER_START;
+        if record.details.remove(LATE).is_some() {
+            late.insert((record.details, record.objects));
+        } else if is_same_process && record.outcome != Outcome::Requested {
             missing.remove(&name(&record));
         }
+        if missing.is_empty() {
+            break;
+        }
     }
-    Ok(missing.into_values().collect())
+    Ok(missing.into_values().filter(|it| !late.contains(&(it.details.clone(), it.objects.clone()))).collect())
 }
 
 /// The second record of a request.
@@ -226,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn result_is_missing_unless_its_own_process_has_written_it() {
+    fn result_is_missing_unless_its_own_process_or_a_late_record_has_it() {
         let record = |request, outcome| Record { request: Some(request), outcome, ..Record::new("generate") };
         let mut log = [
             record(1, Outcome::Ok),
@@ -236,11 +240,13 @@ mod tests {
             record(3, Outcome::Ok).with(WRITE, 1),
             Record::new(MEMBER_START),
             record(4, Outcome::Ok),
+            Record::new("generate").with("received_ms", 9).with(LATE, true),
         ];
         let dir = tempfile::tempdir().expect("a directory");
         Writer::open(dir.path()).and_then(|mut writer| writer.append(&mut log, u64::MAX)).expect("writes");
         let of_transaction = [1, 2].map(|write| record(3, Outcome::Ok).with(WRITE, write));
         let results = [1, 2, 4].map(|request| record(request, Outcome::Ok)).into_iter().chain(of_transaction);
+        let results = results.chain([record(5, Outcome::Ok).with("received_ms", 9)]);
         let missing = missing_results(dir.path(), results.map(|it| (2, it)).collect()).expect("reads");
         assert_eq!(
             missing,

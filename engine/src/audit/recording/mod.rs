@@ -384,7 +384,8 @@ fn is_kept_by_group(result: &ApiResult<Answer>) -> bool {
 }
 
 fn has_created(result: &ApiResult<Answer>) -> bool {
-    matches!(result, Ok(Answer::Slot(reply)) if matches!(&reply.answer, SlotAnswer::Created(all) if !all.is_empty()))
+    let Ok(Answer::Slot(reply) | Answer::Operator { reply, .. }) = result else { return false };
+    matches!(&reply.answer, SlotAnswer::Created(all) if !all.is_empty())
 }
 
 pub(super) fn member_principal(member: MemberId) -> String {

@@ -103,12 +103,13 @@ fn group_request(request: &ClientRequest) -> Option<&SlotRequest> {
         .filter(|_| !matches!(request, ClientRequest::Slot(call) if call.is_to_member_slot()))
 }
 
-/// True for a request that has no effect before its key is proposed to the log.
-pub fn generates_key(request: &ClientRequest) -> bool {
-    matches!(
-        group_request(request),
-        Some(SlotRequest::Create { by, .. }) if matches!(**by, CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. })
-    )
+/// True for a change that has no effect before its entry, and whose result follows from the outcome of that entry.
+pub fn takes_one_entry(change: &ClientRequest) -> bool {
+    let generates =
+        |by: &CreateMethod| matches!(by, CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. });
+    group_request(change).is_some_and(|call| {
+        call.values().is_some() || matches!(call, SlotRequest::Create { by, .. } if generates(by))
+    })
 }
 
 /// The name in a read of one value, and the version if it asks for one. Reads of values do not wait for the index of

@@ -19,7 +19,8 @@ async fn application(group: &Group) -> Values {
 /// The label and the details of each successful record of an action.
 fn shown(records: &[Record], action: &str) -> Vec<String> {
     let show = |record: &Record| {
-        let details = record.details.iter().filter(|(name, _)| *name != "request_id");
+        let details =
+            record.details.iter().filter(|(name, _)| !["request_id", "received_ms"].contains(&name.as_str()));
         let details = details.map(|(name, value)| format!("{name}={value}"));
         Vec::from_iter(record.label.clone().into_iter().chain(details)).join(" ")
     };
@@ -123,16 +124,21 @@ async fn results_that_a_power_failure_has_lost_are_written_after_the_start() {
     // The failure may have come too late to take them.
     let file = list_files(&directory(&group, 0)).expect("lists").pop().expect("has one").path;
     let text = std::fs::read_to_string(&file).expect("reads");
-    let last_request = text.rfind(r#""outcome":"requested""#).expect("was synced");
-    let end = last_request + text[last_request..].find('\n').expect("is complete");
-    std::fs::write(&file, &text[..=end]).expect("writes");
+    let before = text.split_inclusive('\n').take_while(|line| !line.contains("value put"));
+    std::fs::write(&file, String::from_iter(before)).expect("writes");
     for _ in 0..2 {
         group.start(0).await;
-        wait_for_results(&group, 0).await;
+        super::audit::wait_for_record(&group, "uid:0", "value delete", Outcome::Ok).await;
         group.stop(0).await;
         let all = records(&group, 0).await;
-        assert_eq!(shown(&all, "value put"), [format!("a late=true revision={revision} write=1 writes=2")]);
-        assert_eq!(shown(&all, "value delete"), ["b late=true result=absent write=2 writes=2"]);
+        assert_eq!(
+            shown(&all, "value put"),
+            [format!("a late=true received_by=m1 revision={revision} write=1 writes=2")]
+        );
+        assert_eq!(
+            shown(&all, "value delete"),
+            ["b late=true received_by=m1 result=absent write=2 writes=2"]
+        );
     }
 }
 

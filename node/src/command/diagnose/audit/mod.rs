@@ -207,8 +207,19 @@ fn refuse_removed_member(group: &GroupStatus) -> Result<()> {
     ))
 }
 
+async fn write_waiting_records(global: &Global) -> Result<()> {
+    let (own, member) = (own_member(global)?, global.connect().await?);
+    download::ask(Requests::new(&member, limits::AUDIT_SYNC_MAX), AuditRequest::Files(own)).await.map(drop)
+}
+
 fn export(global: &Global, options: &AuditExport) -> Result<()> {
     let dir = directory(global, options.dir.as_ref())?;
+    if options.dir.is_none() {
+        // The files of a member that does not answer are read as they are.
+        let write =
+            async { tokio::time::timeout(limits::AUDIT_SYNC_MAX, write_waiting_records(global)).await };
+        _ = runtime(false)?.block_on(write);
+    }
     existing_files(&dir)?;
     let (mut damaged, mut out) = (0, Printer::new(options.format));
     for line in audit::read_log(&dir, options.after).map_err(read_error(&dir))? {
@@ -294,6 +305,10 @@ async fn author(client: Requests<'_>, global: &Global, options: &AuditVerify) ->
         };
         return find_member(client, options.member.as_ref().ok_or_else(missing)?).await;
     }
+    own_member(global)
+}
+
+fn own_member(global: &Global) -> Result<MemberId> {
     let identity = data_dir::load(&Config::load(&global.config)?.member.dir);
     Ok(identity.map_err(|error| CommandError::refused(error, ""))?.member)
 }
