@@ -1,19 +1,31 @@
-//! A burst: calls that follow each other without a pause, while the process makes no others. They stay at one member for
-//! a moment, because its thread still polls the connection, and that of any other member has to be woken.
+//! A burst: calls of one thread that follow each other without a pause. They stay at one member for a moment, and on one
+//! connection. That connection's thread may still poll it, while any other one has to be woken. And on one machine, two
+//! threads that only call each other stay on one processor, which spares them interrupts and cold caches.
 
 use crate::health::{Call, Class};
 use keyraft_core::limits::SPIN_MAX;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long the calls of a single busy caller stay at one member, whose thread is then still awake.
-const BURST_MAX: Duration = Duration::from_millis(5);
+/// How long the calls of a busy thread stay at one member.
+pub(crate) const BURST_MAX: Duration = Duration::from_millis(10);
 /// A shorter series is spread call by call, which also gives every member a response time.
 const BURST_AFTER_CALLS: u32 = 256;
 
-#[derive(Debug, Default)]
+/// The threads that have bursts of their own. Further ones share them, and mostly end each other's.
+pub(super) const THREADS_MAX: usize = 64;
+
+/// The number of the calling thread, which is below [`THREADS_MAX`].
+pub(crate) fn thread_number() -> usize {
+    static THREADS: AtomicUsize = AtomicUsize::new(0);
+    thread_local!(static NUMBER: usize = THREADS.fetch_add(1, Ordering::Relaxed) % THREADS_MAX);
+    NUMBER.with(|number| *number)
+}
+
+#[derive(Clone, Debug, Default)]
 pub(super) struct Burst {
     calls_in_progress: usize,
-    /// The calls since the last pause.
+    /// The calls in a row. A pause halves them, because the scheduler makes pauses in any thread.
     series: u32,
     began: Option<Instant>,
     /// The member that has answered the last call, and when.
@@ -36,7 +48,8 @@ impl Burst {
         if self.member(call.class, call.started) != Some(call.member) {
             self.began = Some(call.started);
         }
-        self.series = self.just_answered_by(call.started).map_or(0, |_| self.series.saturating_add(1));
+        let continued = self.just_answered_by(call.started).map(|_| self.series + 1);
+        self.series = continued.unwrap_or(self.series / 2).min(4 * BURST_AFTER_CALLS);
         self.calls_in_progress += 1;
     }
 

@@ -15,7 +15,7 @@
 //! docs/reference/configuration.md.
 
 mod budget; // limits retries
-mod burst; // keeps the calls of a single busy caller at one member
+mod burst; // keeps the calls of a busy thread at one member
 mod clusters; // the cluster that serves
 mod peak_ewma; // estimates response times
 mod policies; // the ways to rank members that are otherwise equal
@@ -24,6 +24,7 @@ mod simulation; // tests policies with slow members and long calls
 
 pub use budget::RetryBudget;
 use burst::Burst;
+pub(crate) use burst::{BURST_MAX, thread_number};
 pub use clusters::{Clusters, required_members};
 use clusters::{Failback, Serving};
 pub use policies::WeightedRoundRobin;
@@ -88,7 +89,8 @@ pub struct Balancer {
     clusters: Clusters,
     failback: Failback,
     loads: Vec<[Load; Class::COUNT]>,
-    burst: Burst,
+    /// By the number of the thread.
+    bursts: Vec<Burst>,
 }
 
 /// Calls in progress and response time of one member, for one class.
@@ -156,7 +158,7 @@ impl Balancer {
             clusters,
             failback: Failback::default(),
             loads,
-            burst: Burst::default(),
+            bursts: vec![Burst::default(); burst::THREADS_MAX],
         }
     }
 
@@ -186,12 +188,12 @@ impl Balancer {
         members.sort_by_key(|member| (!available[*member], !is_serving(*member)));
     }
 
-    /// The order of the members for a call of this class. Those of the serving cluster come first. A readmitted
+    /// The order of the members for a thread's call of this class. Those of the serving cluster come first. A readmitted
     /// member takes part with a growing share. Suspected, not serving and ejected members come last.
     pub fn order(
         &mut self,
         health: &HealthTracker,
-        class: Class,
+        (thread, class): (usize, Class),
         now: Instant,
         rng: &mut dyn FnMut() -> u64,
     ) -> MemberOrder {
@@ -232,7 +234,7 @@ impl Balancer {
         let mut members: Vec<usize> = members.into_iter().map(|(_, member)| member).collect();
         let rest = members.split_off(equal);
         let is_degraded = serving.is_some_and(|serving| !serving.reaches_threshold);
-        order.members = self.ranked(members, is_degraded, class, now, rng);
+        order.members = self.ranked(members, is_degraded, (thread, class), now, rng);
         order.members.extend(rest);
         order
     }
@@ -287,14 +289,14 @@ impl Balancer {
         &mut self,
         mut members: Vec<usize>,
         is_degraded: bool,
-        class: Class,
+        (thread, class): (usize, Class),
         now: Instant,
         rng: &mut dyn FnMut() -> u64,
     ) -> Vec<usize> {
         if members.len() < 2 {
             return members;
         }
-        let continued = self.burst.member(class, now).filter(|_| self.ranking == Ranking::LeastBusy);
+        let continued = self.bursts[thread].member(class, now).filter(|_| self.ranking == Ranking::LeastBusy);
         if let Some(position) = members.iter().position(|member| Some(*member) == continued) {
             members.rotate_left(position);
             return members;
@@ -322,7 +324,7 @@ impl Balancer {
 
     /// A call is sent to a member.
     pub fn begin(&mut self, call: &Call) {
-        self.burst.begin(call);
+        self.bursts[call.thread].begin(call);
         if let Some(load) = self.load(call) {
             load.pending += 1;
         }
@@ -330,7 +332,7 @@ impl Balancer {
 
     /// A call has ended. `answered` is true if its duration says something about the member.
     pub fn end(&mut self, call: &Call, answered: bool, now: Instant) {
-        self.burst.end(call, answered, now);
+        self.bursts[call.thread].end(call, answered, now);
         let Some(load) = self.load(call) else { return };
         load.pending = load.pending.saturating_sub(1);
         if answered {
@@ -408,6 +410,29 @@ mod tests {
     }
 
     #[test]
+    fn each_busy_thread_stays_at_a_member_although_their_calls_overlap() {
+        let (now, mut rng, mut health) = (Clock.now(), rng(1), HealthTracker::new(&[0; 3]));
+        let mut balancer = Balancer::new(Ranking::LeastBusy, vec![1; 3], Clusters::single(3));
+        let mut round = || {
+            let calls = [0, 1, 2, 3].map(|thread| {
+                let member = balancer.order(&health, (thread, Class::Quick), now, &mut rng).members[0];
+                let call = health.begin(member, Class::Quick, now).by_thread(thread);
+                balancer.begin(&call);
+                call
+            });
+            for call in &calls {
+                health.end(call, CallOutcome::Answered, now);
+                balancer.end(call, true, now);
+            }
+            calls.map(|call| call.member)
+        };
+        let rounds = Vec::from_iter((0..400).map(|_| round()));
+        assert!(rounds[..100].iter().any(|members| *members != rounds[0]), "a short series is spread");
+        assert!(rounds[300..].iter().all(|members| *members == rounds[300]));
+        assert!(rounds[300].iter().any(|member| *member != rounds[300][0]), "the threads share the members");
+    }
+
+    #[test]
     fn unhealthy_members_come_last_in_every_ranking() {
         let (now, mut rng) = (Clock.now(), rng(1));
         let mut health = HealthTracker::new(&[0; 4]);
@@ -419,9 +444,9 @@ mod tests {
         }
         for (_, ranking) in Ranking::NAMES {
             let mut balancer = Balancer::new(ranking, vec![1; 4], Clusters::single(4));
-            let order = balancer.order(&health, Class::Quick, later, &mut rng);
+            let order = balancer.order(&health, (0, Class::Quick), later, &mut rng);
             assert_eq!(order, MemberOrder { probe_due: None, members: vec![3, 0, 1] }, "{ranking:?}");
-            let order = balancer.order(&health, Class::Quick, later + limits::DOWN_PAUSE_MIN, &mut rng);
+            let order = balancer.order(&health, (0, Class::Quick), later + limits::DOWN_PAUSE_MIN, &mut rng);
             assert_eq!(order.probe_due, Some(2), "{ranking:?}");
         }
     }
@@ -437,7 +462,7 @@ mod tests {
         }
         let mut firsts = [0; 3];
         for _ in 0..300 {
-            firsts[balancer.order(&health, Class::Quick, now, &mut rng).members[0]] += 1;
+            firsts[balancer.order(&health, (0, Class::Quick), now, &mut rng).members[0]] += 1;
         }
         assert!(firsts.iter().all(|count| *count > 50), "{firsts:?}");
     }
@@ -450,18 +475,18 @@ mod tests {
         for (_, ranking) in Ranking::NAMES {
             let mut balancer = Balancer::new(ranking, vec![1; 4], clusters.clone());
             for _ in 0..20 {
-                let members = balancer.order(&health, Class::Quick, now, &mut rng).members;
+                let members = balancer.order(&health, (0, Class::Quick), now, &mut rng).members;
                 assert!(members[..2].iter().all(|member| *member < 2), "{ranking:?}: {members:?}");
             }
         }
         let call = health.begin(1, Class::Quick, now);
         health.end(&call, CallOutcome::Lost, now);
         let mut balancer = Balancer::new(Ranking::LeastBusy, vec![1; 4], clusters);
-        let order = balancer.order(&health, Class::Quick, now, &mut rng);
+        let order = balancer.order(&health, (0, Class::Quick), now, &mut rng);
         assert_eq!((order.members.len(), order.members[2]), (3, 0), "one of two members is below 60 %");
         let later = now + limits::DOWN_PAUSE_MIN;
         assert_eq!(
-            balancer.order(&health, Class::Quick, later, &mut rng).probe_due,
+            balancer.order(&health, (0, Class::Quick), later, &mut rng).probe_due,
             Some(1),
             "it may return"
         );
@@ -477,7 +502,7 @@ mod tests {
             health.end(&call, if member == 2 { CallOutcome::Lost } else { CallOutcome::Answered }, end);
             balancer.end(&call, true, end);
         }
-        assert!((0..20).all(|_| balancer.order(&health, Class::Quick, now, &mut rng).members == [1, 0]));
+        assert!((0..20).all(|_| balancer.order(&health, (0, Class::Quick), now, &mut rng).members == [1, 0]));
     }
 
     #[test]
@@ -490,7 +515,7 @@ mod tests {
                 health.end(&call, CallOutcome::Lost, now);
             }
             let mut balancer = Balancer::new(Ranking::LeastBusy, vec![1; 4], clusters);
-            balancer.order(&health, Class::Quick, now + limits::DOWN_PAUSE_MIN, &mut rng).probe_due
+            balancer.order(&health, (0, Class::Quick), now + limits::DOWN_PAUSE_MIN, &mut rng).probe_due
         };
         let sites = || Clusters::new(vec![0, 0, 1, 1], 60);
         assert_eq!(probe(sites(), &[2]), None, "the first site is complete");
@@ -506,7 +531,7 @@ mod tests {
         let mut health = HealthTracker::new(&[0; 3]);
         health.begin(0, Class::Quick, now);
         let mut balancer = Balancer::new(Ranking::LeastBusy, vec![1; 3], Clusters::with_preferred(1, 3));
-        let order = balancer.order(&health, Class::Quick, now + limits::SUSPECT_AFTER, &mut rng);
+        let order = balancer.order(&health, (0, Class::Quick), now + limits::SUSPECT_AFTER, &mut rng);
         assert_eq!((order.members.len(), order.members[0]), (3, 0));
     }
 
@@ -528,7 +553,7 @@ mod tests {
             for (member, micros) in calls {
                 let call = health.begin(member % count, Class::Quick, now);
                 balancer.begin(&call);
-                let mut order = balancer.order(&health, Class::Quick, now, &mut rng).members;
+                let mut order = balancer.order(&health, (0, Class::Quick), now, &mut rng).members;
                 let is_same = |member: usize| clusters.of_member(member) == clusters.of_member(order[0]);
                 if weights.iter().enumerate().any(|(member, weight)| is_same(member) && *weight > 0) {
                     prop_assert!(weights[order[0]] > 0, "a member with weight 0 gets no calls");

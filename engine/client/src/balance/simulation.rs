@@ -49,7 +49,7 @@ impl Simulation {
     }
 
     fn start_call(&mut self, caller: usize) {
-        let order = self.balancer.order(&self.health, Class::Signing, self.now, &mut self.rng);
+        let order = self.balancer.order(&self.health, (0, Class::Signing), self.now, &mut self.rng);
         let probed = order.probe_due.filter(|due| self.health.begin_probe(*due, self.now).is_some());
         let member = probed.unwrap_or(order.members[0]);
         let call = self.health.begin(member, Class::Signing, self.now);
@@ -163,13 +163,14 @@ fn long_calls_are_spread_over_all_members() {
     }
     let mut pending = [0; 3];
     for _ in 0..30 {
-        let member = balancer.order(&health, Class::Long, now, &mut rng).members[0];
+        let member = balancer.order(&health, (0, Class::Long), now, &mut rng).members[0];
         balancer.begin(&health.begin(member, Class::Long, now));
         pending[member] += 1;
     }
     assert!(pending.iter().all(|count| (7..=13).contains(count)), "{pending:?}");
     // Long calls do not push short calls to other members.
-    assert_eq!(balancer.order(&health, Class::Quick, now, &mut rng).members.len(), 3);
-    let firsts = (0..300).filter(|_| balancer.order(&health, Class::Quick, now, &mut rng).members[0] == 0);
+    assert_eq!(balancer.order(&health, (0, Class::Quick), now, &mut rng).members.len(), 3);
+    let firsts =
+        (0..300).filter(|_| balancer.order(&health, (0, Class::Quick), now, &mut rng).members[0] == 0);
     assert!(firsts.count() > 150);
 }

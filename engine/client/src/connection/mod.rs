@@ -122,6 +122,8 @@ pub struct Connection {
     codec: Codec,
     /// When the last successful answer has arrived.
     answered: Option<Instant>,
+    /// The number of the thread that has last returned it to its pool.
+    last_thread: usize,
 }
 
 impl Connection {
@@ -181,6 +183,7 @@ impl Connection {
             member: None,
             codec: Codec::default(),
             answered: None,
+            last_thread: 0,
         }
     }
 

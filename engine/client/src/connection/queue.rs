@@ -1,6 +1,7 @@
 //! Hands out the connections to one member, and the turns to open one, to callers in the order of their arrival.
 
 use super::Connection;
+use crate::balance::{BURST_MAX, thread_number};
 use keyraft_core::clock::Clock;
 use keyraft_core::domain::PoolSize;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -93,7 +94,8 @@ impl ConnectionQueue {
         }
         let is_paused = state.paused_until.is_some_and(|end| now < end);
         let is_usable = |since| is_paused || !needs_new && (self.size.min > 0 || !is_expired(since, now));
-        let idle = state.idle.pop_if(|(since, _)| is_usable(*since)).map(|(_, connection)| connection);
+        let next = state.next_idle(now).filter(|position| is_usable(state.idle[*position].0));
+        let idle = next.map(|position| state.idle.remove(position).1);
         if idle.is_none() {
             if state.opening >= OPENING_MAX || is_paused && state.turns > state.opening {
                 return None;
@@ -114,7 +116,8 @@ impl ConnectionQueue {
     }
 
     /// Keeps a connection for the next call.
-    pub fn keep_idle(&self, connection: Connection) {
+    pub fn keep_idle(&self, mut connection: Connection) {
+        connection.last_thread = thread_number();
         let now = Clock.now();
         let mut state = self.state.lock();
         let expired = state.idle.partition_point(|(since, _)| is_expired(*since, now));
@@ -176,6 +179,14 @@ impl ConnectionQueue {
 }
 
 impl State {
+    /// The position of the connection that this thread has just used, or else of the most recently used one.
+    fn next_idle(&self, now: Instant) -> Option<usize> {
+        let newest_first = self.idle.iter().enumerate().rev();
+        let mut recent = newest_first.take_while(|(_, (since, _))| now < *since + BURST_MAX);
+        let own = recent.find(|(_, (_, connection))| connection.last_thread == thread_number());
+        own.map(|(position, _)| position).or(self.idle.len().checked_sub(1))
+    }
+
     fn wake_first(&self) {
         if let Some(first) = self.waiting.front() {
             first.notify_one();

@@ -3,7 +3,7 @@
 
 use super::pending_call::PendingCall;
 use super::primary::PrimarySearch;
-use crate::balance::{Balancer, Clusters, MemberOrder, Ranking, RetryBudget};
+use crate::balance::{Balancer, Clusters, MemberOrder, Ranking, RetryBudget, thread_number};
 use crate::health::{Call, CallClass, CallOutcome, Class, HealthState, HealthTracker, Probe, hedge_delay};
 use keyraft_core::clock::Clock;
 use keyraft_protocol::ListedState;
@@ -36,11 +36,11 @@ impl State {
             *rng_state ^= *rng_state << 17;
             rng_state.wrapping_mul(0x2545_F491_4F6C_DD1D)
         };
-        balancer.order(health, class, now, &mut next_random)
+        balancer.order(health, (thread_number(), class), now, &mut next_random)
     }
 
     fn begin(&mut self, member: usize, class: CallClass, now: Instant) -> Call {
-        let call = self.health.begin(member, class.class(), now);
+        let call = self.health.begin(member, class.class(), now).by_thread(thread_number());
         self.balancer.begin(&call);
         call
     }

@@ -71,6 +71,14 @@ pub struct Call {
     pub started: Instant,
     /// The number of calls in progress there when it started, including itself.
     concurrent_calls: u32,
+    /// The number of the thread that has begun it.
+    pub(crate) thread: usize,
+}
+
+impl Call {
+    pub(crate) fn by_thread(self, thread: usize) -> Self {
+        Self { thread, ..self }
+    }
 }
 
 /// The result of a call, as far as it says something about the member.

@@ -114,7 +114,7 @@ impl HealthTracker {
     /// A call to a member starts. It must end with [`HealthTracker::end`].
     pub fn begin(&mut self, member: usize, class: Class, now: Instant) -> Call {
         let concurrent_calls = self.0.get_mut(member).map_or(0, |health| health.begin(now));
-        Call { member, class, started: now, concurrent_calls }
+        Call { member, class, started: now, concurrent_calls, thread: 0 }
     }
 
     /// A member sent a sign of life while a call is in progress.
