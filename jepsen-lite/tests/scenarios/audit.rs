@@ -6,6 +6,7 @@ use keyraft_core::limits::{AUDIT_BATCH_DELAY, AUDIT_HEAD_INTERVAL};
 use keyraft_engine::audit::{Outcome, Record, directory, read_log};
 use keyraft_jepsen_lite::sim::parts::PIN;
 use keyraft_protocol::ValueCondition::Always;
+use std::time::Duration;
 
 /// One application generates a key and puts two values, so the request table keeps only the last outcome.
 fn change(group: &mut Group) -> (ObjectId, [Revision; 2]) {
@@ -99,6 +100,15 @@ fn written_records_are_not_repeated_and_keep_no_generation_alive() {
             assert_eq!([1, 2].map(|member| results(group, member).len()), [0, 0]);
         });
     }
+    scenario(3, |group| {
+        change(group);
+        group.advance(Duration::from_secs(60) + AUDIT_HEAD_INTERVAL * 2);
+        group.kill(0);
+        group.wait_until(|group| group.primary(1).is_some_and(|primary| primary != 0));
+        group.remove(1, 0);
+        group.advance(AUDIT_HEAD_INTERVAL * 3);
+        assert_eq!([1, 2].map(|member| results(group, member).len()), [0, 0]);
+    });
     scenario(3, |group| {
         change(group);
         group.rotate(0);

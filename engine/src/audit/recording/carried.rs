@@ -20,12 +20,16 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 use tracing::debug;
 
 /// Records that the state keeps. Further changes wait for the audit log.
 const CARRIED_RECORDS_MAX: usize = 4096;
 /// A longer record is not carried, bytes.
 const CARRIED_RECORD_MAX_BYTES: usize = 4096;
+/// After this time without a change, the last records are released by an entry of their own. A primary would otherwise write
+/// them again whenever this member is lost for good.
+const IDLE_RELEASE: Duration = Duration::from_secs(60);
 
 tokio::task_local! {
     /// A request passes through many features between its first record and its proposal, and none of them has a use for it.
@@ -69,6 +73,8 @@ impl DeferredRecord {
 pub(crate) struct Carried {
     /// Drawn for the first record.
     process: Option<u64>,
+    /// When a record was last added to a proposal.
+    last: Option<Instant>,
     /// By number, the carried requests that run, or whose records are not synced.
     open: BTreeMap<u64, Arc<DeferredRecord>>,
     /// The entry up to which this audit log has the records of this member, and of former ones.
@@ -103,6 +109,10 @@ fn context(group: GroupId, member: MemberId, process: u64, number: u64) -> Vec<u
     [&b"audit record"[..], &group.0, numbers.as_flattened()].concat()
 }
 
+fn has_room(state: &State) -> bool {
+    state.supports(Feature::AuditInEntries) && state.carried_records().count() < CARRIED_RECORDS_MAX
+}
+
 impl AuditLog {
     /// None if a request has to wait for its first record, which has this position in the queue.
     pub(super) fn defer(
@@ -111,7 +121,9 @@ impl AuditLog {
         record: &Record,
         position: Option<u64>,
     ) -> Option<Arc<DeferredRecord>> {
-        if !takes_one_entry(request) || !self.cx.leads() || self.stops_without_audit() {
+        let may_carry = takes_one_entry(request) && self.cx.leads() && self.cx.state.read(has_room);
+        // Callers that do not wait for the disk must not fill the queue.
+        if !may_carry || self.stops_without_audit() || self.queue.lock().is_behind() {
             return None;
         }
         let after = {
@@ -151,16 +163,15 @@ impl AuditLog {
     }
 
     fn seal(&self, state: &State, deferred: &Arc<DeferredRecord>) -> Option<CarriedRecord> {
-        let has_room =
-            state.supports(Feature::AuditInEntries) && state.carried_records().count() < CARRIED_RECORDS_MAX;
         let (keyring, generation) =
-            (self.keyring.as_ref()?, state.writable_generation().filter(|_| has_room)?);
+            (self.keyring.as_ref()?, state.writable_generation().filter(|_| has_room(state))?);
         let (key, nonce) = (keyring.envelope_key(generation).ok()?, random_bytes().ok()?);
         let (member, number) = (self.cx.me, deferred.number);
         let (process, written) = {
             let mut carried = self.carried.lock();
             carried.process = carried.process.or_else(|| random_bytes().map(u64::from_be_bytes).ok());
             carried.open.insert(number, deferred.clone());
+            carried.last = Some(self.cx.clock.now());
             (carried.process?, carried.written_up_to(state, member))
         };
         keyring.uses.count_envelope(generation);
@@ -199,10 +210,12 @@ impl AuditLog {
         let Some((oldest, row)) = state.carried_records().after(member, LogIndex(0)).next() else {
             return Ok(());
         };
+        let is_of_this_process = self.carried.lock().is_of_this_process(&row.record);
         let next_change_releases = leads
-            && self.carried.lock().is_of_this_process(&row.record)
+            && is_of_this_process
             && Some(row.record.generation) == state.generation()
-            && state.carried_records().count() < CARRIED_RECORDS_MAX;
+            && has_room(&state)
+            && self.carried.lock().last.is_some_and(|last| self.cx.clock.now() < last + IDLE_RELEASE);
         if !is_responsible || next_change_releases || !self.cx.has_primary_contact() {
             return Ok(());
         }

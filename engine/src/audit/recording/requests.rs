@@ -20,6 +20,8 @@ use keyraft_protocol::{
 };
 use std::fmt::Display;
 
+const GENERATE: &str = "generate";
+
 /// None for a request that is not recorded.
 type Description = Option<(Class, Record)>;
 
@@ -105,10 +107,9 @@ fn group_request(request: &ClientRequest) -> Option<&SlotRequest> {
 
 /// True for a change that has no effect before its entry, and whose result follows from the outcome of that entry.
 pub fn takes_one_entry(change: &ClientRequest) -> bool {
-    let generates =
-        |by: &CreateMethod| matches!(by, CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. });
     group_request(change).is_some_and(|call| {
-        call.values().is_some() || matches!(call, SlotRequest::Create { by, .. } if generates(by))
+        call.values().is_some()
+            || matches!(call, SlotRequest::Create { by, .. } if creation_name(by) == GENERATE)
     })
 }
 
@@ -324,8 +325,8 @@ pub(super) fn add_result(record: &mut Record, word: &str, text: impl Display) {
 
 fn creation_name(by: &CreateMethod) -> &'static str {
     match by {
-        CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. } => "generate",
-        CreateMethod::Batch(_) if !by.is_import() => "generate",
+        CreateMethod::Generate { .. } | CreateMethod::GeneratePair { .. } => GENERATE,
+        CreateMethod::Batch(_) if !by.is_import() => GENERATE,
         CreateMethod::Create { .. } | CreateMethod::Batch(_) => "create",
         CreateMethod::Copy { .. } => "copy",
         CreateMethod::Unwrap { .. } => "unwrap",

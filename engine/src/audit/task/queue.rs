@@ -62,6 +62,11 @@ impl Queue {
         self.records.len() >= AUDIT_QUEUE_MAX / 2
     }
 
+    /// True if the writer needs several batches to catch up.
+    pub fn is_behind(&self) -> bool {
+        self.records.len() >= AUDIT_QUEUE_MAX / 8
+    }
+
     /// Removes the oldest records.
     pub fn take_batch(&mut self) -> Vec<Record> {
         self.reserve_taken.clear();
