@@ -39,7 +39,7 @@ pub(crate) struct Names {
     lookup: Arc<Lookup>,
     /// Held from the check of a condition or a move until its objects are in the state.
     #[new(default)]
-    naming: tokio::sync::Mutex<()>,
+    naming: tokio::sync::Mutex<SettledIn>,
     /// The last term in which this member's index has reached the read index for a check of names.
     #[new(default)]
     indexed_term: AtomicU64,
@@ -328,14 +328,19 @@ fn refusal(conflict: &Conflict, name: A, label: &str) -> ApiError {
 // Labels are encrypted in the log, so the state machine cannot check a condition. The primary does, for one request at
 // a time, and proposes the entry in the term of that check.
 
+/// The term in which the last holder of the lock has left no proposal under way.
+pub(crate) type SettledIn = Option<u64>;
+
 impl Names {
     /// Waits until no other condition, new name or move is under way, and the index has all earlier ones. Returns the term
     /// for which that holds.
-    pub async fn lock(&self) -> ApiResult<(MutexGuard<'_, ()>, u64)> {
+    pub async fn lock(&self) -> ApiResult<(MutexGuard<'_, SettledIn>, u64)> {
         let term = self.cx.consensus.current_leadership().term;
-        let turn = self.naming.lock().await;
-        // The lock's last holder may have been cancelled with its proposal under way. This one is applied after it.
-        self.propose_in(term, Command::Finalize { finalizations: Vec::new() }).await?;
+        let mut turn = self.naming.lock().await;
+        if turn.take() != Some(term) {
+            // The lock's last holder may have been cancelled with its proposal under way. This one is applied after it.
+            self.propose_in(term, Command::Finalize { finalizations: Vec::new() }).await?;
+        }
         self.quorum.wait_read_index().await.map(|_| (turn, term))
     }
 
@@ -353,17 +358,29 @@ impl Names {
         creation: impl Future<Output = ApiResult<Command>>,
         until: Instant,
     ) -> ApiResult<CommandResult> {
-        let (turn, term) = self.cx.run_until(until, Box::pin(self.lock())).await?;
+        // The members import a new key for its proposal, which other conditions need not wait for.
+        let mut creation = std::pin::pin!(futures::future::maybe_done(creation));
+        if self.find_obstacle(condition, permit).is_none() {
+            creation.as_mut().await;
+        }
+        let (mut turn, term) = self.cx.run_until(until, Box::pin(self.lock())).await?;
         if let Some(state) = self.cx.repeated(context)? {
             return Ok(CommandResult::Request(state));
         }
         let Some((object, phase)) = self.find_obstacle(condition, permit) else {
-            return self.propose_in(term, creation.await?).await;
+            creation.as_mut().await;
+            let result = self.propose_in(term, creation.take_output().expect("has ended")?).await?;
+            *turn = Some(term);
+            return Ok(result);
         };
+        *turn = Some(term);
         drop(turn);
-        // The caller will search for it.
-        if let Phase::Creating(request) = phase {
-            self.primary.wait_finished(request, RequestState::Creating(vec![object])).await?;
+        // The caller will search for it, and may rely on it as on a key of its own.
+        match phase {
+            Phase::Creating(request) => {
+                self.primary.wait_finished(request, RequestState::Creating(vec![object])).await?;
+            }
+            _ => self.primary.wait_until_stored(&[object]).await?,
         }
         Ok(CommandResult::Request(RequestState::Created(Vec::new())))
     }

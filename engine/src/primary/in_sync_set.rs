@@ -43,7 +43,7 @@ pub fn decide(state: &State, reports: &MemberReports, now: Instant) -> Vec<Comma
 /// The ids of objects that members have prepared in vain, for this primary or an earlier one.
 fn abandoned_ids(state: &State, reports: &MemberReports) -> Vec<ObjectId> {
     let rows = reports.latest.values().flat_map(|report| &report.objects);
-    let abandoned = rows.filter(|(id, status)| **status == ObjectStatus::Prepared && state.may_create(**id));
+    let abandoned = rows.filter(|(id, status)| **status == ObjectStatus::Prepared && state.is_reserved(**id));
     let ids: BTreeSet<ObjectId> = abandoned.map(|(id, _)| *id).collect();
     ids.into_iter().take(limits::PREPARED_OBJECTS_MAX).collect()
 }

@@ -22,7 +22,8 @@
 //! set has changed in between, the creation stays pending and takes its second entry.
 //!
 //! The answer also waits until each of these members has the entry on disk, so that any of them can continue the group
-//! alone with every acknowledged key. The entry is on its way to all of them anyway.
+//! alone with every acknowledged key. The entry is on its way to all of them anyway. A search can find the key
+//! during that wait, when a quorum has it.
 //!
 //! Importing while the entry is written would save a step, but then the entry cannot say who has the key. Either the key
 //! would be visible before a token has refused it, or a new primary could abort an acknowledged creation. A deletion
@@ -292,7 +293,9 @@ impl Primary {
             let now = self.cx.clock.now();
             let voters = (!self.cx.consensus.is_change_unfinished()).then(|| self.cx.consensus.voters());
             let awaited = LogIndex(self.awaited_entry.load(Ordering::Relaxed));
-            let stored = self.cx.consensus.stored_indexes();
+            let mut stored = self.cx.consensus.stored_indexes();
+            // A primary whose own disk hangs steps down.
+            stored.retain(|(member, _)| *member != self.cx.me);
             let commands = self.cx.state.read(|state| {
                 let mut reports = self.reports.lock();
                 if let Some(voters) = voters {

@@ -85,7 +85,7 @@ impl Primary {
 
     /// Waits until all members that changes wait for have the entries of finalized objects on disk. A member that takes
     /// too long leaves the in-sync set.
-    pub(super) async fn wait_until_stored(&self, ids: &[ObjectId]) -> ApiResult<()> {
+    pub async fn wait_until_stored(&self, ids: &[ObjectId]) -> ApiResult<()> {
         let last =
             self.cx.state.read(|state| ids.iter().filter_map(|id| Some(state.object(*id)?.index)).max());
         let Some(index) = last.filter(|_| !mutant::is_on(Mutant::AcknowledgeBeforeAllStore)) else {

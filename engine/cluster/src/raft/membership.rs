@@ -37,13 +37,11 @@ impl Consensus {
         matched_index(&metrics, member).map(|_| lag(&metrics, member))
     }
 
-    /// At the leader: the other members that changes wait for, each with the last entry that it is known to have on disk.
+    /// At the leader: the members that changes wait for, each with the last entry that it is known to have on disk.
     pub fn stored_indexes(&self) -> Vec<(MemberId, LogIndex)> {
-        let others =
-            self.state().read(|state| state.required()).into_iter().filter(|id| *id != self.inner.me);
-        let metrics = self.inner.raft.metrics();
+        let (members, metrics) = (self.state().read(|state| state.required()), self.inner.raft.metrics());
         let metrics = metrics.borrow_watched();
-        others.map(|id| (id, LogIndex(matched_index(&metrics, id).unwrap_or(0)))).collect()
+        members.into_iter().map(|id| (id, LogIndex(matched_index(&metrics, id).unwrap_or(0)))).collect()
     }
 
     /// Waits until all of these have an entry on disk. False if this member stops leading first.

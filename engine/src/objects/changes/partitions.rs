@@ -18,7 +18,7 @@ impl Objects {
     pub async fn prepare_partition_change(
         &self,
         request: &ManagementRequest,
-    ) -> ApiResult<Option<MutexGuard<'_, ()>>> {
+    ) -> ApiResult<Option<MutexGuard<'_, crate::objects::names::SettledIn>>> {
         let ManagementRequest::Change { id, change: ManagementChange::Partition(from, change) } = request
         else {
             return Ok(None);

@@ -337,7 +337,7 @@ impl Creation {
             let expected = self.cx.consensus.expect_proposal();
             let (mut objects, names) =
                 self.cx.run_until(until, Box::pin(self.new_objects(source, to))).await?;
-            // A condition needs an entry of its own first, which must not wait for this one.
+            // Conditions are checked one at a time, so no proposal may wait for one that has a condition.
             let expected = condition.is_none().then_some(expected);
             self.quotas.assign_owner(&mut objects, &author)?;
             step_ended("generate");

@@ -64,6 +64,11 @@ impl ObjectIds {
 }
 
 impl State {
+    /// True if a primary has reserved this id, and no object has used it.
+    pub fn is_reserved(&self, id: ObjectId) -> bool {
+        self.object_ids.is_reserved(id)
+    }
+
     /// True if a later entry can still create an object with this id. Once it is false, it stays so.
     pub fn may_create(&self, id: ObjectId) -> bool {
         self.object(id).is_none() && (id.0 >= self.object_ids.next || self.object_ids.is_reserved(id))
