@@ -1,10 +1,11 @@
 //! Work on other threads, so that it never blocks the async threads that answer requests.
 
 use keyraft_core::simulation;
+pub use keyraft_state::raft::in_place;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// Blocking work in progress. It continues if this handle is dropped. Its result is an error if the work
@@ -23,14 +24,6 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         BlockingTask::Done(Some(work()))
     } else {
         BlockingTask::Thread(tokio::task::spawn_blocking(work))
-    }
-}
-
-/// Does work that may take long on this thread, while another one takes over the runtime's tasks.
-pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        _ => work(),
     }
 }
 

@@ -1,6 +1,7 @@
 //! openraft's types for this project.
 
 use crate::{Command, CommandResult};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 openraft::declare_raft_types!(
     /// openraft's configuration of types. Addresses are stored in the member list and not in Raft's
@@ -40,4 +41,12 @@ pub fn command_of(entry: &Entry) -> Option<&Command> {
 
 pub fn is_routine(entry: &Entry) -> bool {
     command_of(entry).is_some_and(Command::is_routine)
+}
+
+/// Does work that may take long on this thread, while another one takes over the runtime's tasks. Raft has only one.
+pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
 }

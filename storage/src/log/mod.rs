@@ -12,7 +12,7 @@ use files::{EncodedEntries, LogFiles};
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
 use keyraft_state::log::LogStore;
-use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote};
+use keyraft_state::raft::{Entry, LogId, TypeConfig, Vote, in_place};
 use openraft::LogState;
 use openraft::storage::IOFlushed;
 use parking_lot::Mutex;
@@ -87,7 +87,7 @@ impl SharedStorage {
                 tail.recent_start().min(end)
             };
             let read = || self.files.read(next..disk_end, remaining_bytes);
-            let found = self.data_dir.guard("read the log", read)?;
+            let found = in_place(|| self.data_dir.guard("read the log", read))?;
             let tail = self.tail.lock();
             if tail.truncations != truncations || tail.first > start {
                 return Ok(None);
@@ -126,7 +126,8 @@ impl LogStore for SharedStorage {
 
     fn save_vote(&self, vote: Vote) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
-            let _claim = self.data_dir.claim(SLED_WRITE_BYTES)?;
+            // On a full disk, this syncs the reserve.
+            let _claim = in_place(|| self.data_dir.claim(SLED_WRITE_BYTES))?;
             self.execute(Operation::Vote(vote)).await?;
             self.tail.lock().vote = Some(vote);
             Ok(())

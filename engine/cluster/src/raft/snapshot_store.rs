@@ -11,7 +11,7 @@ use keyraft_core::domain::{ContentKey, Envelope, LogIndex};
 use keyraft_core::limits::DISK_SPARE_BYTES;
 use keyraft_state::State;
 use keyraft_state::store::{Checkpoint, Store};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -52,7 +52,7 @@ pub(super) struct ContentPin<'a> {
 
 impl Drop for ContentPin<'_> {
     fn drop(&mut self) {
-        let mut gate = self.snapshot_store.gate.lock();
+        let mut gate = self.snapshot_store.lock_gate();
         for key in &self.keys {
             if let Some(count) = gate.pinned.get_mut(key) {
                 *count -= 1;
@@ -179,6 +179,11 @@ impl SnapshotStore {
         Ok(pin)
     }
 
+    /// A garbage collection holds it while it looks at every unreferenced envelope.
+    fn lock_gate(&self) -> MutexGuard<'_, Gate> {
+        self.gate.try_lock().unwrap_or_else(|| blocking::in_place(|| self.gate.lock()))
+    }
+
     async fn pin(&self, keys: Vec<ContentKey>) -> ContentPin<'_> {
         loop {
             let deleted = self.deleted.notified();
@@ -186,7 +191,7 @@ impl SnapshotStore {
             // Registered before the check, so that a notification in between is not missed.
             deleted.as_mut().enable();
             {
-                let mut gate = self.gate.lock();
+                let mut gate = self.lock_gate();
                 if !keys.iter().any(|key| gate.deleting.contains(key)) {
                     for key in &keys {
                         *gate.pinned.entry(*key).or_default() += 1;
@@ -222,7 +227,9 @@ impl SnapshotStore {
         self.use_snapshot(&checkpoint);
         let (store, written) = (self.store.clone(), checkpoint.clone());
         blocking(move || store.save_checkpoint(&written)).await?;
-        *self.current.lock() = Some(checkpoint.clone());
+        let earlier = self.current.lock().replace(checkpoint.clone());
+        // After a rotation, this frees a whole state.
+        blocking::in_place(|| drop(earlier));
         Ok(checkpoint)
     }
 
