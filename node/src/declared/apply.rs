@@ -346,9 +346,11 @@ impl Run<'_> {
         if let Err(fault) = self.executor.prepare(&step.request) {
             return Outcome::Unprepared(fault);
         }
+        // The steps that one outage catches together count as one.
+        let before = progress.lock().timeouts;
         let result = self.executor.execute(step).await;
         let timeouts = &mut progress.lock().timeouts;
-        *timeouts = if result.as_ref().is_err_and(is_temporary) { *timeouts + 1 } else { 0 };
+        *timeouts = if result.as_ref().is_err_and(is_temporary) { (before + 1).max(*timeouts) } else { 0 };
         result.map_or_else(|error| self.failure(step, turn, error), Outcome::Made)
     }
 
