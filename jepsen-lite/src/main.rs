@@ -144,6 +144,9 @@ struct Run {
     /// Option isolated_service of the group: behaviour of members without a quorum
     #[arg(long, value_parser = ["serve", "fence"], default_value = "serve")]
     mode: String,
+    /// The objects as which simulated members keep their keys
+    #[arg(long, value_parser = ["token", "session"], default_value = "token")]
+    residency: String,
     #[command(flatten)]
     service: Service,
     /// Directory for the history and the reports
@@ -307,6 +310,7 @@ fn options(arguments: &Run) -> Result<Options, String> {
         ("--first-failure", arguments.first_failure),
         ("--jobs", arguments.jobs.is_some()),
         ("--service-mode", arguments.service.service_mode != ServiceMode::default()),
+        ("--residency", arguments.residency != "token"),
         ("--access", arguments.service.access != Access::default()),
         ("this number of members", usize::from(arguments.members) > limits::REAL_MEMBERS_MAX),
     ];

@@ -33,6 +33,7 @@ fn options(arguments: &Run) -> Result<Options, String> {
         faults: parse_faults(&arguments.nemesis, "sim", FAULTS)?,
         time: Duration::from_secs(arguments.time.unwrap_or(DEFAULT_SECONDS)),
         is_fenced: arguments.mode == "fence",
+        has_session_keys: arguments.residency == "session",
         service_mode: arguments.service.service_mode,
         access: arguments.service.access,
         command: rerun_command(arguments, arguments.seed.first),
@@ -50,6 +51,7 @@ fn shared_arguments(arguments: &Run) -> Vec<String> {
         ("--clients", arguments.clients.to_string()),
         ("--labels", arguments.labels.to_string()),
         ("--mode", arguments.mode.clone()),
+        ("--residency", arguments.residency.clone()),
         ("--service-mode", arguments.service.service_mode.name().into()),
         ("--access", arguments.service.access.name().into()),
     ];

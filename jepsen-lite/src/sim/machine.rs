@@ -189,11 +189,13 @@ impl Machine {
     pub fn reset(&mut self, machines: usize) -> Result<(), String> {
         // A new data directory is used. The old one is not deleted.
         self.token = token(self.index + machines * self.incarnations)?;
+        let residency = self.config.token.residency;
         self.config = config(
             self.index,
             self.root.join(format!("m{}-{}", self.index, self.incarnations)),
             &self.token,
         )?;
+        self.config.token.residency = residency;
         self.config.advertise = self.address();
         self.disk = disk(self.index, &self.search);
         self.incarnations += 1;

@@ -19,7 +19,7 @@ use crate::rng::Rng;
 use crate::workload::mark;
 use crate::workload::tenants::{TenantWorker, WORKERS};
 use keyraft_core::domain::{
-    Distribution, GroupOption, IsolatedService, Options as GroupOptions, ServiceMode, ServingRole,
+    Distribution, GroupOption, IsolatedService, Options as GroupOptions, Residency, ServiceMode, ServingRole,
 };
 use keyraft_engine::member::InitGroup;
 use keyraft_protocol::{ClientRequest, SecretBytes, typed};
@@ -39,6 +39,8 @@ pub struct Options {
     pub time: Duration,
     /// True if members without a quorum do not serve.
     pub is_fenced: bool,
+    /// True if members keep their keys as session objects.
+    pub has_session_keys: bool,
     /// Which members use keys.
     pub service_mode: ServiceMode,
     /// How applications reach the group.
@@ -87,6 +89,9 @@ fn run(options: &Options, dir: &Path) -> Result<(History, Duration), String> {
     let mut rng = Rng::new(options.config.seed);
     let search = Arc::new(PlaintextSearch::new(mark(options.config.seed)));
     let mut simulation = Simulation::new(options.config.members, dir, &mut rng, &search)?;
+    for machine in &mut simulation.machines {
+        machine.config.token.residency = options.has_session_keys.then_some(Residency::Session);
+    }
     let operator = if options.faults.contains(&Fault::Ceremony) {
         let recovery_key = Some(ceremonies::recovery_key()?.public().to_vec());
         form_with(&mut simulation, InitGroup { recovery_key, ..new_group(group_options(options)) })?;

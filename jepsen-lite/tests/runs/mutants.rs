@@ -104,7 +104,9 @@ const MUTANT_TESTS: &[MutantTest] = &[
 ];
 
 /// Defects that only rare seeds find, or other faults than these. Each has a scenario or a life.
-const IN_SCENARIOS: [Mutant; 11] = [
+const IN_SCENARIOS: [Mutant; 13] = [
+    Mutant::CountUnpreparedMember,
+    Mutant::AcknowledgeBeforeAllStore,
     Mutant::TakeSilenceForEmpty,
     Mutant::ServeWhileForming,
     Mutant::VoteTwice,

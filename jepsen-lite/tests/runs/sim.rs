@@ -61,6 +61,15 @@ fn many_seeds_with_all_faults_pass_every_checker() {
 }
 
 #[test]
+fn members_with_session_keys_pass_every_checker() {
+    let dir = tempfile::tempdir().expect("creates a directory");
+    let out = dir.path().display().to_string();
+    let arguments = ["run", "--rung", "sim", "--residency", "session", "--nemesis", "all", "--time", TIME];
+    let output = jepsen_lite(&[&arguments[..], &["--seed", "1..40", "--out", &out]].concat());
+    assert_eq!(output.status.code(), Some(0), "{}", output_text(&output));
+}
+
+#[test]
 fn ceremonies_among_the_faults_pass_every_checker() {
     let dir = tempfile::tempdir().expect("creates a directory");
     let (out, faults) =

@@ -11,17 +11,17 @@ use keyraft_protocol::{
     FailureKind, ObjectRow, Persistence, Role, SlotAnswer, SlotCall, SlotName, SlotRequest,
 };
 
-fn creation(sequence: u64, label: &str) -> ClientRequest {
+pub fn creation(sequence: u64, label: &str) -> ClientRequest {
     operator_call(create_request(change_id(sequence), &AES, &labelled(label)).expect("is valid"))
 }
 
-fn created(answer: Answer) -> ObjectRow {
+pub fn created(answer: Answer) -> ObjectRow {
     let Answer::Operator { reply, .. } = answer else { panic!("{answer:?}") };
     created_rows(reply.answer, &AES, &labelled("")).expect("is created").remove(0)
 }
 
 /// Starts a member again. Then all have exactly these keys, and report that.
-fn restart_and_compare(group: &mut Group, member: usize, keys: &[ObjectId]) {
+pub fn restart_and_compare(group: &mut Group, member: usize, keys: &[ObjectId]) {
     group.start(member);
     group.wait_in_sync();
     group.assert_usable(keys);
@@ -35,7 +35,7 @@ fn restart_and_compare(group: &mut Group, member: usize, keys: &[ObjectId]) {
 
 /// Sends a request through a follower, and kills the primary at a failpoint. Returns that member, the answer, and
 /// the answer to a repetition.
-fn kill_primary_at(group: &mut Group, point: &str, request: ClientRequest) -> (usize, [Answer; 2]) {
+pub fn kill_primary_at(group: &mut Group, point: &str, request: ClientRequest) -> (usize, [Answer; 2]) {
     // After a member has returned, the leadership may just be passing to a better candidate.
     group.wait_until(|group| group.primary(0).is_some());
     let primary = group.primary(0).expect("is known");

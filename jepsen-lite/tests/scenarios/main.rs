@@ -16,6 +16,7 @@ mod keys; // kept keys, and key pairs
 mod leases; // transactions, pages, lifetimes and locks of values
 mod login; // PINs and tickets
 mod members; // joins and removals
+mod preparation; // creations that take one entry
 mod regressions; // defects that were found once
 mod rollback; // a majority that comes back from snapshots
 mod rotation; // the rotation of the SMK and of key rings

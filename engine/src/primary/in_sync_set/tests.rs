@@ -12,6 +12,8 @@ use keyraft_state::{Authorship, ObjectChange};
 use keyraft_state::{Bootstrap, CommandResult, NewObject, RequestState};
 use std::time::Duration;
 
+mod prepared; // creations that take one entry
+
 /// A group of three as the primary sees it. The first two members are in sync.
 struct TestGroup {
     state: State,
@@ -31,6 +33,17 @@ fn request(sequence: u64) -> RequestId {
 
 fn context(sequence: u64) -> RequestContext {
     RequestContext { id: request(sequence), watermark: 0, parameters: [0; 16], generation: Generation(1) }
+}
+
+fn new_key(object: u64) -> NewObject {
+    NewObject {
+        content: samples::content_key(object),
+        class: keyraft_core::domain::ObjectClass::SecretKey,
+        not_approved: None,
+        envelope: Envelope { nonce: [0; 12], sealed: vec![0; 32] },
+        excluded: BTreeMap::new(),
+        owner: None,
+    }
 }
 
 impl TestGroup {
@@ -108,14 +121,7 @@ impl TestGroup {
         self.create_key(sequence, object, None);
     }
     fn create_key(&mut self, sequence: u64, object: u64, not_approved: Option<KeyAlgorithm>) {
-        let object = NewObject {
-            content: samples::content_key(object),
-            class: keyraft_core::domain::ObjectClass::SecretKey,
-            not_approved,
-            envelope: Envelope { nonce: [0; 12], sealed: vec![0; 32] },
-            excluded: BTreeMap::new(),
-            owner: None,
-        };
+        let object = NewObject { not_approved, ..new_key(object) };
         let outcome = self.apply(Command::ChangeObjects {
             request: context(sequence),
             author: Authorship::Unchecked(None),

@@ -252,14 +252,9 @@ async fn pair_is_created_once_wherever_the_primary_is_killed() {
     group.environment.push(("KEYRAFT_PAUSE_DIR".into(), pauses.display().to_string()));
     group.create_group().await;
     let mut keys = Vec::new();
-    for point in [
-        "create.checked",
-        "create.generated",
-        "create.committed",
-        "finalize.before",
-        "finalize.after",
-        "create.finalized",
-    ] {
+    for point in
+        ["create.checked", "create.generated", "create.prepared", "create.committed", "create.finalized"]
+    {
         let primary = group.primary(0).await;
         let socket = group.members[(primary + 1) % MEMBERS].socket.clone();
         let client = objects(&socket, STEP_LIMIT);
