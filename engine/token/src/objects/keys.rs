@@ -324,7 +324,11 @@ impl TokenInner {
             }
         }
         if self.state.profile.residency != Residency::Token && candidates.is_empty() {
-            let handle = key.make(self, true)?;
+            let handle = key.make(self, true).or_else(|error| match error.is_ambiguous() {
+                true => key.destroy_unlisted(&self.owner_session, false, before).and(Err(error)),
+                // A search among many session objects is slow, and such a refusal has created nothing.
+                false => Err(error),
+            })?;
             after.tagged = vec![(key.name, handle)];
             return Ok(());
         }
@@ -520,14 +524,18 @@ impl<'a> ImportedKey<'a> {
     /// Creates the token object. A failed write may have created a complete or partial copy, whatever the error. Complete
     /// copies have the tag, and are destroyed. Partial ones are found at the next start.
     pub fn store(&self, inner: &TokenInner, session: &Session, before: &Copies) -> Result<Handle> {
-        self.material.make(inner, session, true, Some(&self.tag)).or_else(|error| {
-            for handle in session.find_by(A::ID, &self.tag.text(), true)? {
-                if !before.tagged.iter().any(|(_, known)| *known == handle) {
-                    retry(|| session.destroy_and_check(handle))?;
-                }
+        let stored = self.material.make(inner, session, true, Some(&self.tag));
+        stored.or_else(|error| self.destroy_unlisted(session, true, before).and(Err(error)))
+    }
+
+    /// Destroys the token objects or the session objects that a failed call has created.
+    fn destroy_unlisted(&self, session: &Session, is_stored: bool, before: &Copies) -> Result<()> {
+        for handle in session.find_by(A::ID, &self.tag.text(), is_stored)? {
+            if !before.tagged.iter().any(|(_, known)| *known == handle) {
+                retry(|| session.destroy_and_check(handle))?;
             }
-            Err(error)
-        })
+        }
+        Ok(())
     }
 
     /// Creates a session object.
