@@ -102,7 +102,22 @@ impl Primary {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::samples::content_key;
+    use crate::raft::samples::{bootstrap, content_key};
+    use keyraft_core::domain::LogIndex;
+    use keyraft_state::Command;
+
+    #[test]
+    fn members_are_asked_only_with_session_keys_and_after_the_upgrade() {
+        let is_asked = |residency, feature: Feature| {
+            let (mut state, mut first) = (State::default(), bootstrap());
+            (first.info.profile.residency, first.info.release.newest_level) = (residency, feature.level());
+            state.apply(LogIndex(1), Command::Bootstrap(Box::new(first)));
+            members_to_ask(&state).is_some()
+        };
+        assert!(is_asked(Residency::Session, Feature::PreparedCreations));
+        assert!(!is_asked(Residency::Session, Feature::Base));
+        assert!(!is_asked(Residency::Token, Feature::PreparedCreations));
+    }
 
     #[test]
     fn request_has_only_whole_creations_and_is_limited() {
