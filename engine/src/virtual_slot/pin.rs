@@ -5,9 +5,9 @@
 use crate::envelope::EnvelopeKeys;
 use argon2::{Algorithm, Argon2, Params, Version};
 use hmac::{Hmac, KeyInit, Mac};
-use keyraft_core::codec;
 use keyraft_core::domain::{Generation, PartitionId, RequestId, Role};
 use keyraft_core::limits::{PIN_MAX_BYTES, PIN_MIN_BYTES, TEXT_MAX_BYTES};
+use keyraft_core::{codec, simulation};
 use keyraft_custody::envelope::{EnvelopeKey, open_bytes, seal_bytes};
 use keyraft_protocol::SecretBytes;
 use keyraft_state::{AttemptTag, PinHash, PinId};
@@ -87,7 +87,10 @@ impl PinVerifier {
     /// Hashes a new PIN. `salt` must be fresh and random.
     pub fn new(pin: &SecretBytes, salt: [u8; SALT_BYTES]) -> Result<Self, PinError> {
         check_new(pin)?;
-        let mut new = Self { memory_kib: MEMORY_KIB, passes: PASSES, salt, key_hash: Zeroizing::default() };
+        // A hash takes no simulated time, so its cost would only slow the simulation down. A release never simulates.
+        let (memory_kib, passes) =
+            if simulation::is_on() { (Params::MIN_M_COST, Params::MIN_T_COST) } else { (MEMORY_KIB, PASSES) };
+        let mut new = Self { memory_kib, passes, salt, key_hash: Zeroizing::default() };
         let key = new.derive_key(pin)?;
         new.key_hash = Zeroizing::new(Sha256::digest(key.0.as_slice()).into());
         Ok(new)
