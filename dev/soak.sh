@@ -50,7 +50,8 @@ run_tests() {
 # simulate REPORTS ARGUMENT...
 simulate() { step "$jepsen_lite" "${@:2}" --out "$out/$1"; }
 
-build_simulator() { cargo build --release --package keyraft-jepsen-lite --bin jepsen-lite; }
+# It simulates several times as fast as the test build. Line tables would take a quarter of the time to compile it.
+build_simulator() { CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --package keyraft-jepsen-lite --bin jepsen-lite; }
 
 # Sets `binaries` to the directory of the program and the module of a release.
 build_shipped() {
@@ -85,7 +86,8 @@ soak_modes() {
 
 soak_scenarios() {
     if ((share == 1)); then shares=1 KEYRAFT_MEMBERS=32 step run_tests scenarios of_nine_members & fi
-    KEYRAFT_SCENARIO_SEEDS=20 step run_tests scenarios ''
+    # The scripts have one fixed seed.
+    KEYRAFT_SCENARIO_SEEDS=20 step run_tests scenarios --skip=scripts::
     wait
 }
 
