@@ -335,6 +335,12 @@ impl DataJournal {
         })
     }
 
+    /// The newest state, if the reader has taken all that leads to it.
+    pub fn state_if_taken(&self) -> Option<Arc<Checkpoint>> {
+        let unread = self.unread.lock();
+        (unread.base.is_none() && unread.entries.is_empty()).then(|| unread.live.clone())
+    }
+
     /// Notes that the reader has processed the entries that it has taken.
     pub fn release_taken(&self) {
         self.unread.lock().taken.clear();
@@ -378,6 +384,18 @@ mod tests {
         assert_eq!((changes.objects_changed, changes.complete_up_to), (LogIndex(5), LogIndex(7)));
         changes.add(LogIndex(8), ChangeSet::everything(), BTreeSet::new());
         assert_eq!((changes.objects_changed, changes.complete_up_to), (LogIndex(8), LogIndex(8)));
+    }
+
+    #[test]
+    fn journal_has_no_state_for_a_reader_that_is_behind() {
+        let journal = DataJournal::new(Arc::default());
+        assert!(journal.state_if_taken().is_none() && journal.take_base().is_some());
+        let (later, changes) = (Arc::<Checkpoint>::default(), vec![DataChange::Deleted(ObjectId(1))]);
+        journal.add(later.clone(), Some(vec![DataEntry { index: LogIndex(1), changes }]));
+        assert!(journal.state_if_taken().is_none() && journal.take_entries().is_some());
+        assert!(journal.state_if_taken().is_some_and(|state| Arc::ptr_eq(&state, &later)));
+        journal.restart();
+        assert!(journal.state_if_taken().is_none());
     }
 
     #[test]

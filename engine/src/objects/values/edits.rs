@@ -18,6 +18,7 @@ use super::Values;
 use super::index::Holder;
 use super::patch::patched;
 use super::versions::{Versions, no_versions_left};
+use super::writes::Edit;
 use crate::context::{internal, quoted_label};
 use crate::objects::creation::plan::set_token_attributes;
 use crate::virtual_slot::template::{self, ImportedObject};
@@ -110,9 +111,14 @@ impl Values {
     }
 
     /// [`ValueStep::Absent`] if there is nothing to change. The caller has compared `cas`.
-    pub(super) async fn decide_edit(&self, at: Target<'_>, edit: &ValueEdit) -> ApiResult<ValueStep> {
+    pub(super) async fn decide_edit(
+        &self,
+        at: Target<'_>,
+        &Edit { change: edit, ref custom }: &Edit<'_>,
+    ) -> ApiResult<ValueStep> {
         let (mut draft, value) = (self.draft(at)?, at.holders.first().map(|holder| holder.object));
         let before = draft.versions.clone();
+        *custom.lock() = Some(before.metadata.custom.clone());
         match edit {
             ValueEdit::Put { data, cas } => {
                 draft.check_condition(cas.is_some())?;

@@ -77,6 +77,9 @@ impl Values {
     ) -> ApiResult<T> {
         let mut deadline = None;
         loop {
+            if let Some(result) = self.try_read_current(partition, &read) {
+                return Ok(result);
+            }
             let result = self.try_read_view(|view, live| {
                 self.read_again(view, &live.state, partition).map(|()| read(view, live))
             });
@@ -95,8 +98,21 @@ impl Values {
         }
     }
 
+    /// Readers share the view while there is nothing to add to it.
+    fn try_read_current<T>(
+        &self,
+        partition: PartitionId,
+        read: impl FnOnce(&View, &Arc<Checkpoint>) -> T,
+    ) -> Option<T> {
+        let guard = self.view.read();
+        let view = guard
+            .as_ref()
+            .filter(|view| view.waiting.is_empty() && view.first_unread(partition).is_none())?;
+        Some(read(view, &self.cx.state.data_journal().state_if_taken()?))
+    }
+
     fn try_read_view<T>(&self, read: impl FnOnce(&mut View, &Arc<Checkpoint>) -> T) -> Option<T> {
-        let mut guard = self.view.lock();
+        let mut guard = self.view.write();
         let view = guard.as_mut()?;
         self.process_waiting(view).ok()?;
         let (entries, live) = self.cx.state.data_journal().take_entries()?;
@@ -144,7 +160,7 @@ impl Values {
         loop {
             // The lock keeps requests from adding the entries after the base to the old index.
             let base = {
-                let mut view = self.view.lock();
+                let mut view = self.view.write();
                 journal.take_base().map(|base| (base, view.take()))
             };
             if let Some((base, old)) = base {
@@ -154,7 +170,7 @@ impl Values {
                     values.build_view(&base)
                 };
                 match spawn_blocking(build).await {
-                    Ok(Ok(view)) => *self.view.lock() = Some(view),
+                    Ok(Ok(view)) => *self.view.write() = Some(view),
                     failed => {
                         debug!(cause = ?failed.map(Result::err), "the index of values cannot be built yet");
                         sleep(VALUE_INDEX_RETRY_PAUSE).await;

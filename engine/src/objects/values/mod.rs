@@ -66,7 +66,7 @@ use keyraft_protocol::{
     ValueCondition,
 };
 use keyraft_state::Author;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::call::Permits;
 use super::creation::Creation;
@@ -82,7 +82,7 @@ use crate::router::Router;
 use crate::serving::Serving;
 use index::Holder;
 use reads::Listing;
-use writes::{Found, Write, single};
+use writes::{Edit, Found, Write, single};
 
 /// Executes the requests about values, and has what a member keeps in memory about them.
 #[derive(derive_new::new)]
@@ -102,7 +102,7 @@ pub(crate) struct Values {
     creation: Arc<Creation>,
     /// None while it is being built.
     #[new(default)]
-    view: Mutex<Option<feed::View>>,
+    view: RwLock<Option<feed::View>>,
     /// At the primary, each is held from the lookup of a name in its bucket until the write is applied. The state machine
     /// would reject all but one of concurrent writes, so this only spares them from trying again.
     #[new(value = "(0..limits::VALUE_BUCKETS).map(|_| Default::default()).collect()")]
@@ -212,11 +212,13 @@ impl Values {
                 let parameters = (partition, name, edit, "edit");
                 let request = self.keyring.request_context(change.request, change.watermark, &parameters)?;
                 let transaction = &single(name, None, ValueCondition::Always);
-                let write = Write { request, transaction, is_single: false, edit: Some(edit), permit };
+                let edit = Edit { change: edit, custom: Mutex::default() };
+                let write = Write { request, transaction, is_single: false, edit: Some(&edit), permit };
                 let outcome = self.write(&write, until).await?;
                 // The change has happened, so nothing may fail it now.
-                let custom = match outcome {
-                    ValueOutcome::Added { .. } => {
+                let custom = match (&outcome, edit.custom.into_inner()) {
+                    (ValueOutcome::Added { .. }, Some(custom)) => custom,
+                    (ValueOutcome::Added { .. }, None) => {
                         self.custom_metadata(partition, name).await.unwrap_or_default()
                     }
                     _ => Default::default(),

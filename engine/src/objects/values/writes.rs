@@ -31,8 +31,14 @@ pub(super) struct Write<'a> {
     /// True for a put or a delete by itself, which has the outcomes and the entry of release 0.3.0.
     pub is_single: bool,
     /// It takes the place of the only write, of which just the name counts.
-    pub edit: Option<&'a ValueEdit>,
+    pub edit: Option<&'a Edit<'a>>,
     pub permit: &'a Permit<'a>,
+}
+
+pub(super) struct Edit<'a> {
+    pub change: &'a ValueEdit,
+    /// The custom metadata that the last decision has found, for the answer. None if only an earlier attempt has got so far.
+    pub custom: parking_lot::Mutex<Option<BTreeMap<String, String>>>,
 }
 
 /// Other transactions wait for these buckets until this is dropped.
@@ -202,7 +208,8 @@ impl Values {
         }
         let (at, only_puts) =
             (self.cx.clock.unix(), edit.is_some() || writes.iter().all(|(_, put)| put.is_some()));
-        let unmet = edit.map_or_else(|| found.unmet(state, transaction), |edit| found.unmet_cas(state, edit));
+        let unmet =
+            edit.map_or_else(|| found.unmet(state, transaction), |edit| found.unmet_cas(state, edit.change));
         let steps = match unmet {
             Some((condition, current)) => Err(ValueOutcome::Unmet { condition, current }),
             None => {
@@ -235,7 +242,7 @@ impl Values {
         let expiring =
             found.checked.iter().flatten().filter(|value| value.object.expires()).map(Holder::id).collect();
         let is_unconditional = match edit {
-            Some(edit) => matches!(edit, ValueEdit::Put { cas: None, .. }),
+            Some(edit) => matches!(edit.change, ValueEdit::Put { cas: None, .. }),
             None => only_puts && conditions.iter().all(|(_, it)| *it == ValueCondition::Always),
         };
         Ok((
