@@ -86,13 +86,17 @@ impl Cli {
             _ => arg,
         };
         let parse = |command: clap::Command| {
-            command.mut_subcommand("setup", |setup| setup.mut_args(unless_empty)).try_get_matches()
+            let mut command = command.mut_subcommand("setup", |setup| setup.mut_args(unless_empty));
+            let matches = command.try_get_matches_from_mut(std::env::args_os());
+            matches.map(|matches| (command, matches))
         };
-        // Only a command line that may end in the help pays for its layout.
-        let matches = parse(Self::command()).or_else(|_| parse(Self::with_help()));
-        let matches = matches.unwrap_or_else(|error| exit_with(&with_escaped_value(without_guesses(error))));
+        // Describing all commands takes longer than most of them do, so it happens once. Only a command line that may end in
+        // the help pays for a second description, with its layout.
+        let parsed = parse(Self::command()).or_else(|_| parse(Self::with_help()));
+        let (command, matches) =
+            parsed.unwrap_or_else(|error| exit_with(&with_escaped_value(without_guesses(error))));
         let mut cli = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-        if let Err(error) = stream_path::check(&Self::command(), &matches) {
+        if let Err(error) = stream_path::check(&command, &matches) {
             error.print(cli.global.json);
             std::process::exit(error.exit.code().into());
         }
