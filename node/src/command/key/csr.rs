@@ -11,7 +11,7 @@ use const_oid::db::rfc5912;
 use keyraft_client::objects::{NamedMechanism, Purpose};
 use keyraft_core::domain::{AttributeType, Curve, KeyAlgorithm};
 use keyraft_core::key_encoding::PublicKey;
-use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, KeyPair, SanType};
+use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, SanType};
 use spki::AlgorithmIdentifierRef;
 use spki::der::asn1::{AnyRef, BitStringRef};
 use spki::der::{self, Decode, Encode, Tag};
@@ -47,9 +47,9 @@ impl Action for KeyCsr {
             CommandError::usage(what, "omit --mechanism")
         })?;
 
-        // rcgen can neither wait for a signature nor encode an SLH-DSA key. So it encodes the names in a request for a
-        // temporary key, in which the key and the signature are then replaced.
-        let template = self.names.request_for_temporary_key().map_err(failed)?;
+        // rcgen can neither wait for a signature nor encode an SLH-DSA key. So it encodes the names in a request without
+        // them, to which the key and the signature are then added.
+        let template = self.names.request_without_key().map_err(failed)?;
         let info = request_info(&template, public.spki()).map_err(failed)?;
         let mut signing = self.with.signing(client, &row, named, None).await?;
         signing.data = named.token_input(info.clone()).into();
@@ -130,12 +130,31 @@ pub struct RequestNames {
 }
 
 impl RequestNames {
-    /// A request (DER) with these names, for a key that is discarded.
-    fn request_for_temporary_key(&self) -> Result<Vec<u8>, rcgen::Error> {
+    /// A request (DER) with these names, whose key and signature are empty.
+    fn request_without_key(&self) -> Result<Vec<u8>, rcgen::Error> {
         let mut params = CertificateParams::default();
         params.distinguished_name = self.subject.clone();
         params.subject_alt_names = self.san.clone();
-        Ok(params.serialize_request(&KeyPair::generate()?)?.der().to_vec())
+        Ok(params.serialize_request(&NoKey)?.der().to_vec())
+    }
+}
+
+/// A generated key would make aws-lc gather entropy first, which takes longer than the rest of the command.
+struct NoKey;
+
+impl rcgen::PublicKeyData for NoKey {
+    fn der_bytes(&self) -> &[u8] {
+        &[]
+    }
+
+    fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
+        &rcgen::PKCS_ED25519
+    }
+}
+
+impl rcgen::SigningKey for NoKey {
+    fn sign(&self, _: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
+        Ok(Vec::new())
     }
 }
 
@@ -236,6 +255,21 @@ mod tests {
             attributes,
             [(DnType::OrganizationName, "A, B/C".into()), (DnType::CommonName, "web".into())]
         );
+    }
+
+    #[test]
+    fn request_is_the_same_as_with_a_real_key() {
+        let names = RequestNames {
+            subject: subject("/CN=web").expect("parses"),
+            san: vec![alternative_name("web").expect("parses")],
+        };
+        let (mut params, key) =
+            (CertificateParams::default(), rcgen::KeyPair::generate().expect("generates"));
+        (params.distinguished_name, params.subject_alt_names) = (names.subject.clone(), names.san.clone());
+        let real = params.serialize_request(&key).expect("encodes");
+        let [expected, _, _] = sequence(real.der()).expect("has three parts");
+        let spki = rcgen::PublicKeyData::subject_public_key_info(&key);
+        assert_eq!(request_info(&names.request_without_key().expect("encodes"), &spki), expected.to_der());
     }
 
     #[test]
