@@ -4,6 +4,7 @@ use super::execute::{ClientFiles, Executor};
 use super::file::{Declared, Fault, Source};
 use super::plan::{Chain, Change, Context, Pass, Plan, Step, Turn, Verb, plan};
 use super::present::Present;
+use crate::command::client::group_facts::GroupFacts;
 use crate::command::prelude::*;
 use crate::command::streams;
 use crate::member_client::REQUESTS_AT_ONCE_MAX;
@@ -292,7 +293,9 @@ impl Run<'_> {
         let progress = Mutex::new(Progress { pass: Pass::through(&self.plan), timeouts: 0 });
         let mut outcomes = Vec::new();
         for stage in self.plan.stages() {
-            let chains = stage.into_iter().map(|chain| self.execute_chain(chain, &progress));
+            // An earlier stage may have created a partition.
+            let facts = GroupFacts::default();
+            let chains = stage.into_iter().map(|chain| self.execute_chain(chain, &facts, &progress));
             let chains: Vec<_> = futures::stream::iter(chains).buffered(REQUESTS_AT_ONCE_MAX).collect().await;
             outcomes.extend(chains.into_iter().flatten());
         }
@@ -319,10 +322,15 @@ impl Run<'_> {
         progress.into_inner().timeouts
     }
 
-    async fn execute_chain(&self, chain: Chain<'_>, progress: &Mutex<Progress>) -> Vec<Outcome> {
+    async fn execute_chain(
+        &self,
+        chain: Chain<'_>,
+        facts: &GroupFacts,
+        progress: &Mutex<Progress>,
+    ) -> Vec<Outcome> {
         let mut outcomes = Vec::new();
         for step in chain {
-            let outcome = self.try_step(step, progress).await;
+            let outcome = self.try_step(step, facts, progress).await;
             let failure = match &outcome {
                 Outcome::Failed(failure) => Some(failure),
                 _ => self.failures.get(&step.change),
@@ -335,7 +343,7 @@ impl Run<'_> {
         outcomes
     }
 
-    async fn try_step(&self, step: &Step, progress: &Mutex<Progress>) -> Outcome {
+    async fn try_step(&self, step: &Step, facts: &GroupFacts, progress: &Mutex<Progress>) -> Outcome {
         let turn = progress.lock().pass.turn_of(step);
         if turn == Turn::Later
             || progress.lock().timeouts >= TIMEOUTS_MAX
@@ -348,7 +356,7 @@ impl Run<'_> {
         }
         // The steps that one outage catches together count as one.
         let before = progress.lock().timeouts;
-        let result = self.executor.execute(step).await;
+        let result = self.executor.execute(step, facts).await;
         let timeouts = &mut progress.lock().timeouts;
         *timeouts = if result.as_ref().is_err_and(is_temporary) { (before + 1).max(*timeouts) } else { 0 };
         result.map_or_else(|error| self.failure(step, turn, error), Outcome::Made)

@@ -3,13 +3,14 @@
 use super::file::{Fault, KeyPath};
 use super::plan::{HolderCheck, Request, Step};
 use crate::command::client::enrollment::{CertificateOptions, Folder, certificates_pem};
+use crate::command::client::group_facts::GroupFacts;
 use crate::command::credentials::pending_key;
 use crate::command::diagnose::audit::set_recording;
 use crate::command::key::creation::generate;
 use crate::command::prelude::*;
 use crate::encoding::{authority_pem_with, to_pem};
 use crate::secret::{SecretPurpose, SecretSource, group_pin};
-use keyraft::operations::client_folder::{CONFIG, FolderContents};
+use keyraft::operations::client_folder::CONFIG;
 use keyraft::operations::files::{NewFile, io_error, prepare_folder};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{CertificateUse, ManagementChange, PartitionChange, Principal};
@@ -56,10 +57,10 @@ impl Executor<'_> {
     }
 
     /// Returns the warnings of the step.
-    pub async fn execute(&self, step: &Step) -> Result<Vec<String>> {
-        let Some(check) = &step.holders else { return self.send(&step.request).await };
+    pub async fn execute(&self, step: &Step, facts: &GroupFacts) -> Result<Vec<String>> {
+        let Some(check) = &step.holders else { return self.send(&step.request, facts).await };
         self.check_holders(check).await?;
-        let warnings = self.send(&step.request).await?;
+        let warnings = self.send(&step.request, facts).await?;
         let checked = self.check_holders(check).await;
         if checked.is_err() {
             let revoke = PartitionChange::Revoke(Principal::of_application(&check.client));
@@ -90,7 +91,7 @@ impl Executor<'_> {
         })
     }
 
-    async fn send(&self, request: &Request) -> Result<Vec<String>> {
+    async fn send(&self, request: &Request, facts: &GroupFacts) -> Result<Vec<String>> {
         let client = self.client;
         match request {
             Request::SetOption(option) => client.change(ClientRequest::SetOption(*option)).await?,
@@ -112,11 +113,11 @@ impl Executor<'_> {
                 ring.find_or_create(client, self.global, spec, *protect).await?;
             }
             Request::SetRing(ring, change) => drop(ring.configure(client, *change).await?),
-            Request::Enroll(enrollment) => self.enroll(enrollment).await?,
+            Request::Enroll(enrollment) => self.enroll(enrollment, facts).await?,
             Request::AddClient { name, new, is_for_kmip } => {
                 let (out, options) = (&self.folder(name)?, &CertificateOptions::default());
                 let folder = Folder { name, out, is_for_kmip: *is_for_kmip, is_plain: false, options };
-                return Ok(folder.enroll(client, EnrollmentPurpose::Add(new.clone())).await?.warnings);
+                return Ok(folder.enroll(client, facts, EnrollmentPurpose::Add(new.clone())).await?.warnings);
             }
             Request::RecordUses { partition, label, is_on } => {
                 set_recording(
@@ -133,9 +134,9 @@ impl Executor<'_> {
     }
 
     /// Needs no storage, because the files are public and a part of the result.
-    async fn enroll(&self, enrollment: &Enrollment) -> Result<()> {
+    async fn enroll(&self, enrollment: &Enrollment, facts: &GroupFacts) -> Result<()> {
         let (name, group) = (&enrollment.name, self.client.objects()?);
-        let contents = FolderContents::read(self.client, &[]).await?;
+        let contents = &facts.get(self.client).await?.contents;
         let (certificate, topology) = group.enroll(enrollment).await.map_err(|failure| {
             let help = format!(
                 "the change may still happen. Then 'keyraft client renew {name} --csr' gives its files"

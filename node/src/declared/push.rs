@@ -4,6 +4,7 @@ use super::execute::Executor;
 use super::export;
 use super::plan::{Context, Plan, Request, plan};
 use super::present::Present;
+use crate::command::client::group_facts::GroupFacts;
 use crate::command::host_config::describe_config;
 use crate::command::prelude::*;
 use crate::member_client::operator::connect_as_operator;
@@ -50,7 +51,7 @@ impl Action for SettingsCommand {
         let steps = if *dry_run { &[] } else { &plan.steps[..] };
         let executor = Executor::new(other, global, Path::new(""), None);
         for (done, step) in steps.iter().enumerate() {
-            executor.execute(step).await.map_err(|error| {
+            executor.execute(step, &GroupFacts::default()).await.map_err(|error| {
                 let what =
                     format!("the push stopped after {done} of {} changes: {}", steps.len(), error.message);
                 CommandError::new(error.exit, what, "another push makes the remaining changes")

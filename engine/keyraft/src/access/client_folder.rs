@@ -15,6 +15,7 @@ pub const CONFIG: &str = "client.toml";
 
 /// What a client's folder says about the group. It is read before the client is added, so that no later failure can lose
 /// the certificate.
+#[derive(Clone)]
 pub struct FolderContents {
     /// The addresses of the members.
     pub members: Vec<String>,
@@ -39,6 +40,11 @@ impl FolderContents {
             kmip_authorities: group.kmip_authorities().await?,
             token_uris: partitions.iter().map(token_uri).collect(),
         })
+    }
+
+    /// The same for a client of other partitions.
+    pub fn with_partitions<'a>(&self, partitions: impl Iterator<Item = &'a PartitionRow>) -> Self {
+        Self { token_uris: partitions.map(token_uri).collect(), ..self.clone() }
     }
 
     /// The text of [`CONFIG`]. Its paths are relative, because the folder is copied to another machine.

@@ -5,15 +5,16 @@ use keyraft::operations::files::{NewFile, prepare_folder};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{
     ApplicationName, CertificateUse, Certification, ClientCertificate, ClientDetails, ClientRole, Curve,
-    Fingerprint, GrantScope, KeyAlgorithm, KeyDefaults, LoginMethod, NewClient,
+    Fingerprint, GrantScope, KeyAlgorithm, KeyDefaults, LoginMethod, NewClient, Principal,
 };
 use keyraft_core::key_encoding::PublicKey;
 use keyraft_engine::blocking::spawn_blocking;
 use keyraft_engine::transport::client_certificate::{KEY_TYPES, describe, is_accepted_type};
-use keyraft_protocol::{CertificateSource, Enrollment, EnrollmentPurpose};
+use keyraft_protocol::{CertificateSource, Enrollment, EnrollmentPurpose, PartitionRow};
 use zeroize::Zeroizing;
 
 use super::files;
+use super::group_facts::{Facts, GroupFacts};
 use super::scope::Allow;
 use crate::cli::global::default_partition;
 use crate::command::credentials::NewCredentials;
@@ -74,21 +75,25 @@ pub(crate) struct Folder<'a> {
 
 impl Folder<'_> {
     /// Changes the group, and writes the folder.
-    pub async fn enroll(&self, client: Requests<'_>, purpose: EnrollmentPurpose) -> Result<CommandOutput> {
+    pub async fn enroll(
+        &self,
+        client: Requests<'_>,
+        facts: &GroupFacts,
+        purpose: EnrollmentPurpose,
+    ) -> Result<CommandOutput> {
         let Self { name, out, options, .. } = *self;
         let password = options.pkcs12.then(|| files::given_password(options.password_file.as_deref()));
         let password = password.transpose()?;
-        let status = client.status().await?;
+        let facts = facts.get(client).await?;
         let ClientDetails { certificate: previous, keys, .. } =
-            client.client_record(&status, name).await?.unwrap_or_default().details;
+            client.client_record(&facts.status, name).await?.unwrap_or_default().details;
         let is_plain = self.is_plain && previous.as_ref().is_none_or(|it| it.used_by != CertificateUse::Kmip);
         let (used_by, default_days) = match is_plain {
             true => (CertificateUse::Module, MODULE_DAYS),
             false => (self.used_by(&purpose, previous.as_ref()), DEFAULT_DAYS),
         };
         // The change can revoke the client's old key, so no request may stand between it and the new folder.
-        let contents = read_contents(client, name, &purpose).await?;
-        let kmip_servers = client.request(typed::certificates()).await?.ports;
+        let contents = contents_of(facts, name, &purpose);
         let (source, key) = self.source(previous, default_days).await?;
 
         let enrollment = Enrollment { name: name.clone(), purpose, source, used_by };
@@ -132,7 +137,7 @@ impl Folder<'_> {
             _ => {
                 let help =
                     format!("the folder {} is complete: see 'keyraft client show {name}'", out.display());
-                let after = client.client_record(&status, name).await;
+                let after = client.client_record(&facts.status, name).await;
                 after.map_err(|failure| CommandError { help, ..failure.into() })?.unwrap_or_default().details
             }
         };
@@ -142,7 +147,7 @@ impl Folder<'_> {
             folder: out,
             files,
             contents,
-            kmip_servers,
+            kmip_servers: facts.kmip_servers.clone(),
         }))
     }
 
@@ -230,20 +235,13 @@ async fn on_disk<T: Send + 'static>(write: impl FnOnce() -> Result<T> + Send + '
 }
 
 /// A partition that the enrollment creates is for KMIP, and its token is not named.
-async fn read_contents(
-    client: Requests<'_>,
-    name: &Name,
-    purpose: &EnrollmentPurpose,
-) -> Result<FolderContents> {
-    let partitions = match purpose {
-        EnrollmentPurpose::Add(new) => {
-            let mut rows = client.partition_rows().await?;
-            rows.retain(|row| Some(&row.name) == new.partition.as_ref());
-            rows
-        }
-        EnrollmentPurpose::Renew { .. } => client.partitions_of(name).await?,
+fn contents_of(facts: &Facts, name: &Name, purpose: &EnrollmentPurpose) -> FolderContents {
+    let client = Principal::of_application(name);
+    let is_own = |row: &&PartitionRow| match purpose {
+        EnrollmentPurpose::Add(new) => Some(&row.name) == new.partition.as_ref(),
+        EnrollmentPurpose::Renew { .. } => row.grants.iter().any(|(granted, _)| *granted == client),
     };
-    Ok(FolderContents::read(client, &partitions).await?)
+    facts.contents.with_partitions(facts.partitions.iter().filter(is_own))
 }
 
 /// Certificates (DER) as a PEM file.
@@ -478,7 +476,9 @@ pub(crate) async fn add_or_replace(client: Requests<'_>, add: &ClientAdd) -> Res
     match purpose_of(add)? {
         EnrollmentPurpose::Add(new) if add.http => super::http_logins::add(client, name, new).await,
         purpose => {
-            Folder { name, out, is_for_kmip: add.kmip, is_plain, options }.enroll(client, purpose).await
+            Folder { name, out, is_for_kmip: add.kmip, is_plain, options }
+                .enroll(client, &GroupFacts::default(), purpose)
+                .await
         }
     }
 }

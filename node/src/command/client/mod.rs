@@ -11,6 +11,7 @@
 pub(crate) mod enrollment; // `client add` and `client renew`
 pub(crate) mod files; // the requests, certificates and keys of clients
 mod grants; // the roles and the quotas of clients
+pub(crate) mod group_facts; // what a new folder says about the group
 pub(crate) mod http_logins; // access tokens and JWT bindings
 mod scope; // `--allow`
 
@@ -223,7 +224,8 @@ impl Action for ClientCommand {
             },
             Self::Renew { name, out, overlap, kmip, options } => {
                 let folder = Folder { name, out, is_for_kmip: *kmip, is_plain: false, options };
-                folder.enroll(client, EnrollmentPurpose::Renew { overlap_seconds: *overlap }).await
+                let purpose = EnrollmentPurpose::Renew { overlap_seconds: *overlap };
+                folder.enroll(client, &group_facts::GroupFacts::default(), purpose).await
             }
             Self::HttpLogin(command) => command.run(client, global).await,
             Self::Quota(quota) => quota.run(client, global).await,
