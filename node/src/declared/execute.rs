@@ -10,7 +10,7 @@ use crate::command::key::creation::generate;
 use crate::command::prelude::*;
 use crate::encoding::{authority_pem_with, to_pem};
 use crate::secret::{SecretPurpose, SecretSource, group_pin};
-use keyraft::operations::client_folder::CONFIG;
+use keyraft::operations::client_folder::{CONFIG, FolderContents};
 use keyraft::operations::files::{NewFile, io_error, prepare_folder};
 use keyraft_client::operator_folder::{AUTHORITY, CERTIFICATE, KEY};
 use keyraft_core::domain::{CertificateUse, ManagementChange, PartitionChange, Principal};
@@ -113,7 +113,7 @@ impl Executor<'_> {
                 ring.find_or_create(client, self.global, spec, *protect).await?;
             }
             Request::SetRing(ring, change) => drop(ring.configure(client, *change).await?),
-            Request::Enroll(enrollment) => self.enroll(enrollment, facts).await?,
+            Request::Enroll(enrollment) => self.enroll(enrollment).await?,
             Request::AddClient { name, new, is_for_kmip } => {
                 let (out, options) = (&self.folder(name)?, &CertificateOptions::default());
                 let folder = Folder { name, out, is_for_kmip: *is_for_kmip, is_plain: false, options };
@@ -134,9 +134,10 @@ impl Executor<'_> {
     }
 
     /// Needs no storage, because the files are public and a part of the result.
-    async fn enroll(&self, enrollment: &Enrollment, facts: &GroupFacts) -> Result<()> {
+    async fn enroll(&self, enrollment: &Enrollment) -> Result<()> {
         let (name, group) = (&enrollment.name, self.client.objects()?);
-        let contents = &facts.get(self.client).await?.contents;
+        // Unlike `GroupFacts`, this waits for no silent member, which would delay the end of a stolen key.
+        let contents = FolderContents::read(self.client, &[]).await?;
         let (certificate, topology) = group.enroll(enrollment).await.map_err(|failure| {
             let help = format!(
                 "the change may still happen. Then 'keyraft client renew {name} --csr' gives its files"
