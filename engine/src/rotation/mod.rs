@@ -310,7 +310,8 @@ impl Rotation {
 
 /// A batch is proposed once its envelopes have this length, bytes.
 const REWRAP_BATCH_BYTES: usize = 256 * 1024;
-/// The pause after a batch, in which the token and the log only serve applications.
+/// The pause after each [`limits::REWRAP_BATCH`] keys, in which the token only serves applications. Values and public keys
+/// need no token, and their batches take no more of the log than one client does.
 const REWRAP_PAUSE: Duration = Duration::from_millis(10);
 
 /// The key of an object, if the SMK protects it.
@@ -401,7 +402,7 @@ impl Rotation {
     /// Rewraps all objects of older generations. An object that fails does not delay the others.
     async fn rewrap_objects(&self) -> ApiResult<()> {
         let Some((generation, mut remaining)) = self.cx.state.read(objects_to_rewrap) else { return Ok(()) };
-        let mut result = Ok(());
+        let (mut result, mut keys_since_pause) = (Ok(()), 0);
         while !remaining.is_empty() && self.cx.leads() {
             let (mut batch, mut bytes) = (Vec::new(), 0);
             for _ in 0..limits::REWRAP_BATCH {
@@ -409,8 +410,12 @@ impl Rotation {
                 if !self.cx.state.read(|state| state.has_content(old)) {
                     continue;
                 }
-                match async { self.rewrap_envelope(old, self.keyring.content(old)?, generation).await }.await
-                {
+                let rewrap = async {
+                    let content = self.keyring.content(old)?;
+                    keys_since_pause += usize::from(smk_wrapped_key(&content).is_some());
+                    self.rewrap_envelope(old, content, generation).await
+                };
+                match rewrap.await {
                     Ok(envelope) => {
                         bytes += envelope.sealed.len();
                         batch.push((ContentKey { generation, ..old }, envelope));
@@ -431,12 +436,17 @@ impl Rotation {
                     }
                 }
             }
+            // Without an entry, this loop may not have waited for anything.
+            let pauses = batch.is_empty() || keys_since_pause >= limits::REWRAP_BATCH;
             if !batch.is_empty() {
                 failpoints::point("rotation.rewrapped").await;
                 self.propose_rotation(RotationChange::Rewrap(batch)).await?;
                 failpoints::point("rotation.batch_committed").await;
             }
-            tokio::time::sleep(REWRAP_PAUSE).await;
+            if pauses {
+                keys_since_pause = 0;
+                sleep(REWRAP_PAUSE).await;
+            }
         }
         result
     }

@@ -5,12 +5,12 @@ use cryptoki_sys::CKM_AES_GCM;
 use keyraft_client::objects::rings::{Listing, Ring, RingChange, RingSettings, RingSpec, RingVersion};
 use keyraft_client::objects::{NewObject, create_request};
 use keyraft_core::domain::{
-    AttributeType as A, AttributeValue as V, Attributes, Generation, GroupOption, KeyAlgorithm, Mechanism,
-    ObjectId, Parameters, RingRecord, RotationInterval, RotationReason, UseKind,
+    AttributeType as A, AttributeValue as V, Attributes, Expiry, Generation, GroupOption, KeyAlgorithm,
+    Mechanism, ObjectId, Parameters, RingRecord, RotationInterval, RotationReason, UseKind,
 };
 use keyraft_core::limits::*;
 use keyraft_engine::member::data_dir;
-use keyraft_protocol::{Answer, ClientRequest, Persistence, SlotRequest};
+use keyraft_protocol::{Answer, ClientRequest, Persistence, SlotRequest, Transaction, ValuePut};
 use std::time::Duration;
 
 /// In the order in which a rotation reaches them, so that one rotation is interrupted at all of them.
@@ -37,6 +37,29 @@ fn rotation_delays_no_use_of_a_key() {
         assert_generations(group, &[2]);
         assert_within(group.longest_call(&application), ..=ROUND_TRIP);
         group.assert_usable(&keys);
+    });
+}
+
+#[test]
+fn rotation_of_values_takes_one_round_of_the_log_for_each_batch() {
+    const BATCHES: usize = 10;
+    scenario(3, |group| {
+        group.make_primary(0);
+        for batch in 0..BATCHES {
+            let (objects, put) =
+                (group.socket(0).objects(), ValuePut { data: secret("content"), expiry: Expiry::Never });
+            let writes = (0..REWRAP_BATCH).map(|at| (format!("{batch}/{at}"), Some(put.clone()))).collect();
+            let transaction = Transaction { conditions: Vec::new(), writes };
+            group.run(async move { objects.transact(&transaction).await }).expect("is committed");
+        }
+        let old = |group: &mut Group| {
+            group.status(0).smk.generations.iter().rev().skip(1).map(|row| row.objects).max()
+        };
+        group.rotate(0);
+        group.wait_until(|group| old(group).is_some_and(|objects| objects < (BATCHES * REWRAP_BATCH) as u64));
+        let took = group.wait_until(|group| old(group).unwrap_or(0) == 0);
+        assert_within(took, ..=ROUND_TRIP * BATCHES as u32);
+        assert_generations(group, &[2]);
     });
 }
 
