@@ -86,6 +86,9 @@ impl<C: Ord + Clone, P: Ord + Copy, V> ProcessTable<C, P, V> {
 
 // Counts the processes for which members use keys, for `status`.
 
+/// Reports have whole milliseconds.
+const CALLER_RESOLUTION: Duration = Duration::from_millis(1);
+
 /// The processes for which one member has used keys recently.
 pub struct CallerTable(ProcessTable<Principal, u64, ()>);
 
@@ -97,7 +100,10 @@ impl Default for CallerTable {
 
 impl CallerTable {
     pub fn record(&mut self, client: &Principal, process: u64, now: Instant) {
-        self.0.insert(client, process, now, ());
+        // Every use calls this under one lock, and a lookup is much shorter than an update.
+        if self.0.get(client, process, now).is_none_or(|(used, ())| now >= *used + CALLER_RESOLUTION) {
+            self.0.insert(client, process, now, ());
+        }
     }
 
     /// Removes the processes that have been idle for too long.

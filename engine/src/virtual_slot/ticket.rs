@@ -8,11 +8,11 @@
 
 use super::pin::{PinError, PinKey, PinVerifier, with_partition};
 use crate::envelope::EnvelopeKeys;
+use arc_swap::ArcSwapOption;
 use keyraft_core::codec;
 use keyraft_core::domain::{ClusterEpoch, Generation, PartitionId, Principal};
 use keyraft_protocol::{PinMark, PinProof, Ticket};
 use keyraft_state::{Pin, PinHash};
-use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
 /// The tickets whose proofs a member remembers having checked.
@@ -46,12 +46,13 @@ pub enum TicketError {
 }
 
 /// Tickets that have proved a PIN, each with the stored hash of that PIN. Checking a proof takes longer than a use of a
-/// key. An entry counts only while that hash is the current one, so nothing has to remove it.
-pub struct ProvedTickets(Vec<Mutex<Option<(PartitionId, PinHash, Ticket)>>>);
+/// key. An entry counts only while that hash is the current one, so nothing has to remove it. All threads of an
+/// application read the same entry, so that takes no lock.
+pub struct ProvedTickets(Vec<ArcSwapOption<(PartitionId, PinHash, Ticket)>>);
 
 impl Default for ProvedTickets {
     fn default() -> Self {
-        Self((0..PROVED_TICKETS_MAX).map(|_| Mutex::default()).collect())
+        Self((0..PROVED_TICKETS_MAX).map(|_| ArcSwapOption::empty()).collect())
     }
 }
 
@@ -95,7 +96,7 @@ pub fn check(
     let hash = current.hash.as_ref().ok_or(TicketError::OldPin)?;
     let entry = &proved.0[ticket.client.nonce as usize % PROVED_TICKETS_MAX];
     // The secret is compared first, and in constant time.
-    if let Some((of, known_hash, known)) = &*entry.lock()
+    if let Some((of, known_hash, known)) = entry.load().as_deref()
         && known.pin.is_some_and(|known| known.masked_key.ct_eq(&proof.masked_key).into())
         && (*of, known_hash, known) == (partition, hash, ticket)
     {
@@ -106,7 +107,7 @@ pub fn check(
         let is_current = proof.mark == PinMark { epoch, version: current.version };
         return Err(if is_current { TicketError::Forged } else { TicketError::OldPin });
     }
-    *entry.lock() = Some((partition, hash.clone(), ticket.clone()));
+    entry.store(Some((partition, hash.clone(), ticket.clone()).into()));
     Ok(())
 }
 
