@@ -9,7 +9,7 @@ use crate::{
     RotationRequest, ScrubStatus, SeenProcesses, ServiceState, SlotCall, SourceBatch, TokenHealth,
 };
 use keyraft_core::clock::UnixMillis;
-use keyraft_core::domain::Feature::{Base, Finality, KeyUses, PreparedCreations};
+use keyraft_core::domain::Feature::{AuditInEntries, Base, Finality, KeyUses, PreparedCreations};
 use keyraft_core::domain::{
     ContentKey, Envelope, Feature, LogIndex, MemberId, MemberInfo, ObjectId, TokenReport, UseCounts, Version,
 };
