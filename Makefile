@@ -34,7 +34,7 @@ help:
 	@echo "make dist    the same for amd64 and arm64, with the module for musl and the optimizations that take long"
 	@echo "make image   the packages, and a container image"
 	@echo "make fresh   make demo in two minimal Debian systems (as root); FRESH='demo test' also runs the tests there"
-	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing, earlier releases, a million keys (hours; 20 GiB of memory)"
+	@echo "make soak    long tests: 500 kills, 500 power failures, faults of 30 s in two rounds, 32 members, two sites and a year in each mode, 20,000 simulated seeds, fuzzing, earlier releases, a million keys (most of a day, in parts; 20 GiB of memory)"
 	@echo "make bench   the measurements in docs/internals/benchmarks.md"
 	@echo "make fix     format, and apply clippy's automatic fixes"
 

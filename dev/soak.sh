@@ -173,12 +173,19 @@ run_parts() {
     done
 }
 
+run_simulations() {
+    chrt --idle --pid 0 $BASHPID
+    # On the disk, their files would delay the syncs of real members.
+    if (($(df --output=avail --block-size=1G /dev/shm | tail --lines 1) > 4)); then export TMPDIR=/dev/shm; fi
+    run_parts "${simulated[@]}"
+}
+
 selected=("$@")
 [[ $# -gt 0 ]] || selected=("${simulated[@]}" "${real[@]}" "${shipped[@]}")
 needs_tests=no
 for argument in "${selected[@]}"; do
     parse "$argument"
-    is_in "$part" seeds modes large || needs_tests=yes
+    is_in "$part" seeds modes packages large || needs_tests=yes
 done
 mkdir -p "$out"
 failures=$(mktemp)
@@ -195,7 +202,7 @@ if [[ $needs_tests == yes ]]; then
 fi
 # With job control, they get a process group, which is ended with this script.
 set -m
-(chrt --idle --pid 0 $BASHPID && run_parts "${simulated[@]}") </dev/null &
+run_simulations </dev/null &
 simulations=$!
 set +m
 run_parts "${real[@]}"
