@@ -7,7 +7,12 @@ fn create(group: &mut TestGroup, holders: &[u64], since: LogIndex) -> CommandRes
     let holders = Holders { members: holders.iter().copied().map(MemberId).collect(), since };
     let objects = vec![new_key(1)];
     let change = ObjectChange::CreatePrepared { objects, protected: false, is_recorded: false, holders };
-    group.apply(Command::ChangeObjects { request: context(1), author: Authorship::Unchecked(None), change })
+    group.apply(Command::ChangeObjects {
+        request: context(1),
+        author: Authorship::Unchecked(None),
+        change,
+        record: None,
+    })
 }
 
 #[test]
