@@ -52,10 +52,6 @@
 //! follower learns of a finished creation up to 2 ms later, and a call that needs the new key there waits until then. A
 //! command is encoded more than once: for the log, and for each follower.
 //!
-//! Raft's core and the state machine run on the member's multi-threaded runtime. With a single thread
-//! (`TOKIO_WORKER_THREADS=1`) concurrent creates are about a tenth faster, but every long request would delay
-//! heartbeats.
-//!
 //! # Leases and final revocations
 //!
 //! If the option `isolated_service` is `fence`, a member may use its keys only while it holds a lease from the primary.

@@ -30,7 +30,7 @@
 //! - **Diagnostics read no list of all objects.** Each round also updates the `catalog`, which orders the finalized objects
 //!   by name, by expiry and by the members that can hold them.
 //! - **Written values are indexed together.** No token holds a data object, so the reconciler collects their writes for
-//!   10 ms. Any other change of an object ends that wait, and so does a search. The index of values does not wait,
+//!   100 ms. Any other change of an object ends that wait, and so does a search. The index of values does not wait,
 //!   because it must read each content before a later write lets the store delete it.
 
 pub(crate) mod catalog; // the objects by name, by expiry and by their holders (pure)
