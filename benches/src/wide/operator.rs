@@ -16,7 +16,7 @@ const RECOVERY_KEY: &str = "../offline/recovery.key";
 const SO_PIN: &str = "../so-pin";
 const DOMAIN_SECRET: &str = "../domain-secret";
 
-/// A group has one client for this many key rings, and as many keys in a second partition as it has rings.
+/// A group has one client for this many key rings, and as many key pairs as it has rings.
 const RINGS_EACH_CLIENT: usize = 5;
 
 /// Creates the keys of the rows, and the client of the ports.
@@ -67,9 +67,9 @@ pub fn fill(commands: &CommandLine, count: usize) -> Fallible<Vec<Measured>> {
     let grant = "login = 'certificate'\ngrants = [{ partition = 'default', role = 'user' }]";
     let (mut rows, mut all) = (Vec::new(), String::new());
     for (kind, table, content, count) in [
-        ("key", format!("partitions.of-{count}.keys"), "type = 'ec:p256'", count),
-        ("key-ring", "partitions.default.key_rings".into(), "", count),
-        ("client", "clients".into(), grant, count / RINGS_EACH_CLIENT),
+        ("key", "partitions.default.keys", "type = 'ec:p256'", count),
+        ("key-ring", "partitions.default.key_rings", "", count),
+        ("client", "clients", grant, count / RINGS_EACH_CLIENT),
     ] {
         let file =
             String::from_iter((0..count).map(|it| format!("[{table}.{kind}-{count}-{it}]\n{content}\n")));
@@ -97,7 +97,8 @@ pub fn measure(commands: &CommandLine, is_quick: bool, count: usize) -> Fallible
     commands.run(&format!("backup create {count}.backup"), b"")?;
     std::fs::write(commands.home.join("audited"), commands.run("key sign audited", key.as_bytes())?)?;
     let (clients, listed) = (count / RINGS_EACH_CLIENT, format!("of-{count}/"));
-    let (of_clients, of_keys) = (format!("client-{clients}-"), format!("[partitions.of-{count}.keys."));
+    let (of_clients, of_keys) =
+        (format!("client-{clients}-"), format!("[partitions.default.keys.key-{count}-"));
     let (mut rows, size) = (Vec::new(), format!("group of {count}"));
     // A `*` stands for a new name.
     for (name, line, expected) in [
