@@ -9,6 +9,7 @@ use keyraft_client::limits;
 use keyraft_client::objects::{NewObject, ObjectRow, pair};
 use keyraft_client::protocol::{Condition, SecretBytes};
 use keyraft_macros::interface;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
@@ -130,11 +131,17 @@ impl Group {
 
     /// The secret and private keys among these objects, with the public keys that belong to them.
     pub(crate) fn keys_of(&self, rows: Vec<ObjectRow>) -> Vec<Key> {
-        let (public, rest): (Vec<_>, Vec<_>) =
-            rows.into_iter().partition(|row| row.class == ObjectClass::PublicKey);
-        let key = |row: ObjectRow| {
-            let spki = row.bytes(AttributeType::PUBLIC_KEY_INFO).map(<[u8]>::to_vec);
-            let public = pair::other_half(&row, &public).map(|half| half.object);
+        // By their values, or each private key would be compared with all of them.
+        let (mut public, mut rest) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for row in rows {
+            match row.bytes(AttributeType::PUBLIC_KEY_INFO).map(<[u8]>::to_vec) {
+                spki if row.class == ObjectClass::PublicKey => public.entry(spki).or_default().push(row),
+                spki => rest.push((row, spki)),
+            }
+        }
+        let key = |(row, spki): (ObjectRow, Option<Vec<u8>>)| {
+            let public =
+                public.get(&spki).and_then(|same| pair::other_half(&row, same)).map(|half| half.object);
             let label =
                 String::from_utf8_lossy(row.bytes(AttributeType::LABEL).unwrap_or_default()).into_owned();
             let id = row.bytes(AttributeType::ID).unwrap_or_default().to_vec();
