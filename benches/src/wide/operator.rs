@@ -107,7 +107,7 @@ pub fn measure(commands: &CommandLine, is_quick: bool, count: usize) -> Fallible
             String::from("key csr P-256 --subject /CN=*"),
             ("BEGIN CERTIFICATE REQUEST", 1),
         ),
-        ("add a client", "client add * --out clients/*".into(), ("/key.pem", 1)),
+        ("add a client", "client add * --out clients/*".into(), ("was added", 1)),
         ("list clients", "client list".into(), (&*of_clients, clients)),
         ("list key rings", "key-ring list".into(), (&*format!("key-ring-{count}-"), count)),
         ("export values", format!("value export {listed}"), (&*listed, count * VALUES_EACH)),
@@ -131,12 +131,10 @@ pub fn measure(commands: &CommandLine, is_quick: bool, count: usize) -> Fallible
     Ok(rows)
 }
 
-/// Into a new partition, so that the first one keeps its size.
 fn restore_key(commands: &CommandLine, backup: &str, label: &str) -> Fallible<Duration> {
-    let partition = unique(0);
-    commands.run(&format!("partition create {partition}"), b"")?;
-    let line = format!("backup restore {backup} --key label:{label} --partition {partition}");
-    time(commands, &line, b"", (" as object ", 2))
+    commands.run(&format!("key delete {label}"), b"")?;
+    commands.run(&format!("key purge {label}"), b"")?;
+    time(commands, &format!("backup restore {backup} --key {label}"), b"", ("restored as object ", 2))
 }
 
 /// Creates the first member of another group, which is never started.
