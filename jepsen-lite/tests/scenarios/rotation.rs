@@ -2,8 +2,8 @@
 
 use crate::harness::*;
 use cryptoki_sys::CKM_AES_GCM;
-use keyraft_client::objects::rings::{Listing, Ring, RingChange, RingSettings, RingSpec, RingVersion};
-use keyraft_client::objects::{NewObject, create_request};
+use keyraft_client::objects::create_request;
+use keyraft_client::objects::rings::{Ring, RingChange, RingSettings, RingSpec, RingVersion};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, Expiry, Generation, GroupOption, KeyAlgorithm,
     Mechanism, ObjectId, Parameters, RingRecord, RotationInterval, RotationReason, UseKind,
@@ -337,20 +337,20 @@ fn restored_version_does_not_enter_a_ring_that_begins_at_the_same_time() {
         let old = group.run(async move { ring().create(&objects, &spec).await }).expect("is created").0;
         let old = old.versions[0].key.object;
         group.run(group.socket(0).delete(old)).expect("is deleted");
-        // The new ring has found its name free, and is not proposed yet.
-        group.hold_at("create.prepared");
-        let objects = group.socket(1).objects();
-        let creation = group.spawn(async move {
-            let version = RingVersion { ring: "orders".parse().expect("is a name"), number: 1, random: 7 };
-            let new = [(NewObject::Generated(spec.algorithm), spec.template(&version, None))];
-            objects.create_together(&new, &Listing::of(version.ring, Vec::new()).condition()).await
-        });
-        group.wait_held_at("create.prepared");
+        let version = RingVersion { ring: "orders".parse().expect("is a name"), number: 1, random: 7 };
+        let mut template = spec.template(&version, None);
+        let names = [A::LABEL, A::ID].map(|name| (name, template.remove(&name).expect("is named")));
+        let (new, objects) = ([(AES, template)], group.socket(1).objects());
+        let created = group.run(async move { objects.create_together(&new, &Default::default()).await });
+        let key = created.expect("is created").expect("has no condition")[0].object;
+        // The restore has found the name free, and is not proposed yet. A new creation would be held too.
+        group.hold_at("create.generated");
         let objects = group.socket(2).objects();
         let restore = group.spawn(async move { objects.restore(&[old]).await });
-        group.advance(Duration::from_millis(200));
-        group.release("create.prepared");
-        group.finish(creation).expect("is answered").expect("has the name");
+        group.wait_held_at("create.generated");
+        let objects = group.socket(1).objects();
+        group.run(async move { objects.set_attributes(key, &names.into()).await }).expect("begins a ring");
+        group.release("create.generated");
         let refusal = group.finish(restore).expect_err("is refused");
         assert!(refusal.message.contains("another key ring"), "{refusal}");
         let objects = group.socket(0).objects();
