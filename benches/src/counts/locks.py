@@ -79,7 +79,8 @@ def trace(thread):
         if atomic:
             word, after = words.setdefault(address, [0, 0, 0, rip]), read()
             word[0] += 1
-            if address in held and not after & held[address][0]:
+            # If another thread waits, the release begins with an instruction that changes nothing.
+            if address in held and not after & ~before:
                 bits, since = held.pop(address)
                 # The first reader of std's RwLock looks like the owner of a mutex, until it leaves.
                 if (width, bits) != (4, 1) or name == "xchg":
@@ -108,10 +109,14 @@ def thread_times():
     return times
 
 
-before = thread_times()
-time.sleep(1)
-times = thread_times() - before
-(first, _), (second, _), (_, other_time) = (times.most_common(3) + [(0, 0)])[:3]
+def times_in_a_second():
+    before = thread_times()
+    time.sleep(1)
+    return thread_times() - before
+
+
+busy = times_in_a_second()
+(first, _), (second, _) = busy.most_common(2)
 # A step is much faster without a switch of processors.
 for thread in 0, first, second:
     os.sched_setaffinity(thread, [min(os.sched_getaffinity(thread))])
@@ -125,6 +130,8 @@ time.sleep(0.2)
 try:
     for peer in peers:
         os.kill(peer, signal.SIGSTOP)
+    # Timers take the same time without calls.
+    times = busy - times_in_a_second()
     # The lock of a connection that passes from one thread to the other is not shared.
     rounds = ((trace(first), trace(second)) for _ in range(ROUNDS_MAX))
     (count, _, words), (_, _, others) = next(pair for pair in rounds if not pair[0][1] & pair[1][1])
@@ -141,6 +148,7 @@ for address in words.keys() & others.keys():
 for atomics, acquisitions, instructions, rip in shared:
     print(f"{atomics:4} atomic, {acquisitions} exclusive, {instructions:6} held: {place(rip)}", file=sys.stderr)
 atomics, acquisitions, instructions = (sum(word[at] for word in shared) for at in range(3))
+other_time = max((times[thread] for thread in times.keys() - {first, second}), default=0)
 lock_share, thread_share = shared[0][2] / count, other_time / sum(times.values())
 serial = max(lock_share, thread_share)
 cells = [count, atomics, max(lines.values()), acquisitions, instructions, f"{lock_share:.1%}", f"{thread_share:.1%}"]
