@@ -27,10 +27,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use terminal::print_line;
 
-/// The members' own allocator. Simulated members allocate all the time, and glibc's is slower.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// Causes faults in a group of keyraft members, and checks the results of its clients. Exit code 3 means that
 /// the run or the check was not possible.
 #[derive(Debug, Parser)]
