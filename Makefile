@@ -172,6 +172,7 @@ test-long: deps-long doc shipped
 	$(MAKE) test-crates
 	$(TARGET)/debug/jepsen-lite run --rung outside --nemesis kill,pause --time 20 --out $(TARGET)/outside \
 		--keyraft $(SHIPPED)/keyraft --module $(SHIPPED)/libkeyraft_pkcs11.so
+	KEYRAFT_BENCH_PROGRAMS=$(abspath $(SHIPPED)) cargo test --workspace --test wide -- --ignored
 	$(MAKE) test-packages BINARIES=$(SHIPPED)
 
 # Packages the library's crates, and compiles them from the archives. The embedded token would compile OpenSSL again.
