@@ -7,8 +7,8 @@ import collections, contextlib, ctypes, functools, os, signal, struct, subproces
 
 SINGLESTEP, GETREGS, DETACH, SYSCALL, SEIZE, INTERRUPT, ALL_THREADS = 9, 12, 17, 24, 0x4206, 0x4207, 0x40000000
 # Positions in user_regs_struct. NUMBERED is in the order in which instructions number the registers.
-RAX, RDI, ORIG_RAX, RIP, NUMBERED = 10, 14, 15, 16, [10, 11, 12, 5, 19, 4, 13, 14, 9, 8, 7, 6, 3, 2, 1, 0]
-SENDTO, RECVFROM, CACHE_LINE_BYTES, CORES, ROUNDS_MAX = 44, 45, 64, 16, 8
+RAX, ORIG_RAX, RIP, NUMBERED = 10, 15, 16, [10, 11, 12, 5, 19, 4, 13, 14, 9, 8, 7, 6, 3, 2, 1, 0]
+SENDTO, CACHE_LINE_BYTES, CORES = 44, 64, 16
 pid, peers = int(sys.argv[1]), [int(peer) for peer in sys.argv[2:]]
 libc, registers = ctypes.CDLL(None, use_errno=True), (ctypes.c_int64 * 27)()
 libc.ptrace.argtypes = [ctypes.c_long, ctypes.c_long, ctypes.c_void_p, ctypes.c_void_p]
@@ -63,8 +63,8 @@ def is_exclusive(width, bits):
 
 
 def trace(thread):
-    """A call's instructions and sockets, and for each word: [atomic instructions, acquisitions, held, first place]."""
-    count, sockets, words, held = 0, set(), {}, {}
+    """A call's instructions, and for each word: [atomic instructions, acquisitions, held, first place, first time]."""
+    count, words, held = 0, {}, {}
     ptrace(GETREGS, thread, registers)
     while True:
         rip = registers[RIP]
@@ -77,7 +77,7 @@ def trace(thread):
         # A string instruction stops after each byte, and reading the clock starts anew if it takes this long.
         count += registers[RIP] != rip and rip not in vdso
         if atomic:
-            word, after = words.setdefault(address, [0, 0, 0, rip]), read()
+            word, after = words.setdefault(address, [0, 0, 0, rip, count]), read()
             word[0] += 1
             # If another thread waits, the release begins with an instruction that changes nothing.
             if address in held and not after & ~before:
@@ -87,10 +87,8 @@ def trace(thread):
                     word[1:3] = word[1] + 1, word[2] + count - since
             elif name == "cmpxchg" and after & before == before and is_exclusive(width, after - before):
                 held.setdefault(address, (after - before, count))
-        if registers[ORIG_RAX] in (SENDTO, RECVFROM):
-            sockets.add(registers[RDI])
-            if has_sent():
-                return count, sockets, words
+        if has_sent():
+            return count, words
 
 
 def place(rip):
@@ -132,20 +130,19 @@ try:
         os.kill(peer, signal.SIGSTOP)
     # Timers take the same time without calls.
     times = busy - times_in_a_second()
-    # The lock of a connection that passes from one thread to the other is not shared.
-    rounds = ((trace(first), trace(second)) for _ in range(ROUNDS_MAX))
-    (count, _, words), (_, _, others) = next(pair for pair in rounds if not pair[0][1] & pair[1][1])
+    (count, words), (_, others) = trace(first), trace(second)
 finally:
     for peer in peers:
         os.kill(peer, signal.SIGCONT)
 for thread in first, second:
     ptrace(DETACH, thread)
 
-shared = sorted((word for address, word in words.items() if address in others), key=lambda word: -word[2])
-lines = collections.Counter()
-for address in words.keys() & others.keys():
-    lines[address // CACHE_LINE_BYTES] += words[address][0]
-for atomics, acquisitions, instructions, rip in shared:
+# One thread may send its request on the connection from which the other has read its answer. That is not shared.
+words = {at: word for at, word in words.items() if at in others and abs(word[4] - others[at][4]) < count / 2}
+shared, lines = sorted(words.values(), key=lambda word: -word[2]), collections.Counter()
+for address, word in words.items():
+    lines[address // CACHE_LINE_BYTES] += word[0]
+for atomics, acquisitions, instructions, rip, _ in shared:
     print(f"{atomics:4} atomic, {acquisitions} exclusive, {instructions:6} held: {place(rip)}", file=sys.stderr)
 atomics, acquisitions, instructions = (sum(word[at] for word in shared) for at in range(3))
 other_time = max((times[thread] for thread in times.keys() - {first, second}), default=0)
