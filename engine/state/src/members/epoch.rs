@@ -112,8 +112,6 @@ impl State {
 
     /// Completes the first state of a restored group, which [`State::survived_by`] has made from `lost`.
     pub fn begin_as_restored(&mut self, lost: &Self, now: UnixMillis) {
-        // They belong to the audit logs of the group that was backed up.
-        self.carried_records = Default::default();
         if self.supports(Feature::SuspendedClients) {
             self.suspend_clients();
             let addresses = lost.members().map(|(_, row)| row.info.address.clone()).collect();

@@ -288,6 +288,10 @@ impl State {
     /// Completes the first state of an epoch that follows `before`. Whoever begins one states that the machines of all
     /// other members are off. A member from a backup has the id and perhaps the name of its writer, but any machine.
     pub fn retire_lost_machines(&mut self, before: &Self, is_from_backup: bool) {
+        if is_from_backup {
+            // They belong to the audit logs of the group that was backed up.
+            self.carried_records = Default::default();
+        }
         let finality = Arc::make_mut(&mut self.finality);
         *finality = Finality { removed: std::mem::take(&mut finality.removed), ..Finality::default() };
         self.deleted.begin_keeping(None);
