@@ -148,7 +148,8 @@ fn every_ranking_uses_all_members() {
     for (name, ranking) in Ranking::NAMES {
         let expected = match ranking {
             Ranking::SourceAffinity => [300, 0, 0],
-            Ranking::LeastBusy => [100, 99, 101],
+            // The last calls come in bursts.
+            Ranking::LeastBusy => [104, 105, 91],
             Ranking::ResponseTime | Ranking::RoundRobin | Ranking::FewestCalls => [100; 3],
         };
         assert_eq!(ranked(ranking, &[Answers; 3]).counts_after(300), expected, "{name}");
