@@ -60,10 +60,15 @@ build_shipped() {
 }
 
 soak_seeds() {
-    local run=(run --rung sim)
+    local run=(run --rung sim) first=1 mode residency
     build_simulator
-    simulate serve "${run[@]}" --nemesis all --time 10 --seed "$(own_seeds 1 10000)"
-    simulate fence "${run[@]}" --nemesis all --time 10 --mode fence --seed "$(own_seeds 10001 20000)"
+    for mode in serve fence; do
+        for residency in token session; do
+            simulate "$mode-$residency" "${run[@]}" --nemesis all --time 10 --mode "$mode" --residency "$residency" \
+                --seed "$(own_seeds "$first" $((first + 4999)))"
+            first=$((first + 5000))
+        done
+    done
     simulate life life --seed "$(own_seeds 1 5000)"
     simulate rotation "${run[@]}" --nemesis rotation,kill,power,membership --time 20 --seed "$(own_seeds 1 1000)"
     simulate locked "${run[@]}" --nemesis all,ceremony,new-token --seed "$(own_seeds 1 1000)"
