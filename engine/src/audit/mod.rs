@@ -133,7 +133,6 @@ pub(crate) struct AuditLog {
     forbidden: LogThrottle<(Principal, String)>,
     requests: AtomicU64,
     carried: Mutex<recording::carried::Carried>,
-    keyring: Option<Arc<Keyring>>,
 }
 
 impl AuditLog {
@@ -152,7 +151,6 @@ impl AuditLog {
             dir: directory(data),
             unwritten: data.join("audit-unwritten"),
             names: (cx.group.to_string(), cx.me.to_string()),
-            keyring: keys.as_ref().map(|(keyring, _)| keyring.clone()),
             fingerprints: fingerprints::Fingerprints::new(cx.clone(), keys),
             keys_in_use: RwLock::default(),
             value_reads: Mutex::default(),

@@ -164,7 +164,7 @@ impl AuditLog {
 
     fn seal(&self, state: &State, deferred: &Arc<DeferredRecord>) -> Option<CarriedRecord> {
         let (keyring, generation) =
-            (self.keyring.as_ref()?, state.writable_generation().filter(|_| has_room(state))?);
+            (self.fingerprints.keyring()?, state.writable_generation().filter(|_| has_room(state))?);
         let (key, nonce) = (keyring.envelope_key(generation).ok()?, random_bytes().ok()?);
         let (member, number) = (self.cx.me, deferred.number);
         let (process, written) = {
@@ -182,7 +182,7 @@ impl AuditLog {
 
     /// An error while this member lacks the generation, and None for a record that was changed in the store.
     pub(super) fn open_carried(&self, record: &CarriedRecord) -> ApiResult<Option<FirstRecord<'static>>> {
-        let keyring = self.keyring.as_ref().ok_or_else(|| internal("the audit log has no keys"))?;
+        let keyring = self.fingerprints.keyring().ok_or_else(|| internal("the audit log has no keys"))?;
         let context = context(self.cx.group, record.member, record.process, record.number);
         let json = open_bytes(&keyring.envelope_key(record.generation)?, &context, &record.sealed);
         Ok(json.ok().and_then(|json| serde_json::from_slice(&json).ok()))

@@ -68,6 +68,10 @@ pub(crate) struct Fingerprints {
 }
 
 impl Fingerprints {
+    pub fn keyring(&self) -> Option<&Keyring> {
+        self.keys.as_ref().map(|(keyring, _)| &**keyring)
+    }
+
     /// A key's fingerprint, as far as it is known without a call to the token.
     pub fn get(&self, key: ObjectId) -> Option<String> {
         if let Known::Value(value) = self.look_up(key)? { Some(HEXLOWER.encode(&value.0)) } else { None }
@@ -82,7 +86,7 @@ impl Fingerprints {
         if let Some(known) = self.of_sessions.read().get(&name) {
             return Ok(known.clone());
         }
-        let Some((keyring, _)) = &self.keys else { return Ok(None) };
+        let Some(keyring) = self.keyring() else { return Ok(None) };
         let content = keyring.open_sealed(
             name,
             sealed.ok_or(UnknownKey::NotSent(name))?,
@@ -131,8 +135,7 @@ impl Fingerprints {
             state.object(key).map(|row| (row.content, row.class)).or_else(kept)
         })?;
         // The value of a certificate or a data object can change.
-        let (keyring, _) =
-            self.keys.as_ref().filter(|_| class.is_resident() || class == ObjectClass::PublicKey)?;
+        let keyring = self.keyring().filter(|_| class.is_resident() || class == ObjectClass::PublicKey)?;
         Some((name.generation, keyring.content(name).ok()?))
     }
 

@@ -8,6 +8,7 @@ mod logins; // logins at the HTTP port
 pub(crate) mod origins; // which records show that a key came into the group, or left it
 pub(crate) mod reads; // which reads of values are recorded, and which are counted (pure)
 pub(crate) mod requests; // what is recorded about each request (pure)
+mod result_sync; // whether an answer waits for its record (pure)
 pub(crate) mod uses; // which uses are recorded, and which keys have signed
 mod values; // what is recorded about changes of values and leases (pure)
 
@@ -15,13 +16,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cryptoki_sys::CKR_TOKEN_NOT_PRESENT;
-use keyraft_core::domain::{
-    AuditFull, Fingerprint, GroupOption, MemberId, ObjectId, PartitionId, Principal, ValueOutcome,
-};
+use keyraft_core::domain::{AuditFull, Fingerprint, GroupOption, MemberId, ObjectId, PartitionId, Principal};
 use keyraft_policy::{Admitted, Caller, ValueRequest};
 use keyraft_protocol::{
     Answer, ApiError, ApiResult, ApprovalCall, AuditDetails, ClientRequest, FailureKind, JoinAnswer,
-    JoinRequest, KeyRef, SlotAnswer, SlotCall, ValueAnswer,
+    JoinRequest, KeyRef, SlotCall, ValueAnswer,
 };
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -34,6 +33,7 @@ use reads::Reader;
 use requests::{
     attempted_use, called_partition, partition_change, requested_value, slot_request, value_answer,
 };
+use result_sync::ResultSync;
 use uses::{Signing, share_of};
 
 /// What is remembered of a request until its result is there.
@@ -160,20 +160,16 @@ impl AuditLog {
             if let Some((deferred, position)) = deferred.as_ref().zip(position) {
                 deferred.position.store(position, Ordering::SeqCst);
             }
-            let may_follow = !is_approved && !self.stops_without_audit();
+            let is_strict = is_approved || self.stops_without_audit();
             let is_carried = deferred.as_ref().map(|it| it.is_carried.load(Ordering::SeqCst));
-            let follows = match is_carried {
-                Some(is_carried) => {
-                    may_follow && is_carried && (is_kept_by_group(&result) || has_created(&result))
+            match ResultSync::of(class, is_strict, is_carried, &result) {
+                ResultSync::BeforeAnswer => {
+                    // The result is returned in any case, because the change has happened.
+                    self.wait_until_synced(position).await;
+                    step_ended("audit-result");
                 }
-                None => may_follow && is_kept_by_group(&result),
-            };
-            if follows && is_carried.is_none() {
-                self.answered.notify_one();
-            } else if !follows && class == Class::Change {
-                // The result is returned in any case, because the change has happened.
-                self.wait_until_synced(position).await;
-                step_ended("audit-result");
+                ResultSync::SoonAfterAnswer => self.answered.notify_one(),
+                ResultSync::WithNextBatch => {}
             }
         }
         drop((room, deferred));
@@ -375,17 +371,6 @@ impl AuditLog {
         self.record_result(Class::Change, record.clone(), self.cx.me, &Err(failure.clone()));
         Err(failure)
     }
-}
-
-/// True for the result of a change of values that this member can [learn again](late_results) after a crash.
-fn is_kept_by_group(result: &ApiResult<Answer>) -> bool {
-    let answer = result.as_ref().ok().and_then(value_answer);
-    answer.and_then(ValueAnswer::outcome).is_some_and(|outcome| !matches!(outcome, ValueOutcome::NoLease(_)))
-}
-
-fn has_created(result: &ApiResult<Answer>) -> bool {
-    let Ok(Answer::Slot(reply) | Answer::Operator { reply, .. }) = result else { return false };
-    matches!(&reply.answer, SlotAnswer::Created(all) if !all.is_empty())
 }
 
 pub(super) fn member_principal(member: MemberId) -> String {
