@@ -10,6 +10,7 @@
 mod deletions; // the objects that are known to be deleted (pure)
 mod login; // tickets, and PINs that wait for a member
 mod reply; // answers by their type
+mod request_ids; // numbers the changes (pure)
 
 pub use deletions::key_names;
 pub use reply::{Found, Reply, UnexpectedAnswer};
@@ -19,7 +20,7 @@ use crate::health::CallClass;
 use cryptoki_sys::{CKR_RANDOM_NO_RNG, CKR_USER_NOT_LOGGED_IN};
 use deletions::{Deletions, Subject};
 use keyraft_core::clock::Clock;
-use keyraft_core::domain::{ClientId, LogIndex, RequestId};
+use keyraft_core::domain::{ClientId, LogIndex};
 use keyraft_core::limits;
 use keyraft_protocol::{
     Answer, ApiError, Change, ClientRequest, FailureKind, Role, SecretBytes, SlotAnswer, SlotCall,
@@ -27,7 +28,7 @@ use keyraft_protocol::{
 };
 use login::{AcceptedPins, KeptPin, Login, PinLogin};
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
+use request_ids::RequestIds;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -81,14 +82,6 @@ pub struct Memory {
     accepted_pins: AcceptedPins,
 }
 
-#[derive(Default)]
-struct RequestIds {
-    client: Option<ClientId>,
-    last: u64,
-    /// The sequences of the changes in progress. The lowest one is the watermark.
-    open: BTreeSet<u64>,
-}
-
 /// A change in progress. Once it is dropped, it is never repeated.
 pub struct OpenChange<'a> {
     /// Its request id and watermark.
@@ -98,7 +91,7 @@ pub struct OpenChange<'a> {
 
 impl Drop for OpenChange<'_> {
     fn drop(&mut self) {
-        self.ids.lock().open.remove(&self.change.request.sequence);
+        self.ids.lock().close(self.change.request);
     }
 }
 
@@ -142,24 +135,19 @@ impl Session {
             Err(GroupCallError::Failed(failure)) if failure.kind == FailureKind::Expired => drop(open),
             result => return result,
         }
-        self.ids.lock().client = None;
+        self.ids.lock().clients.clear();
         let open = self.open_change(group).await?;
         send(open.change).await
     }
 
     /// Numbers a change.
     pub async fn open_change(&self, group: &impl SendRequest) -> CallResult<OpenChange<'_>> {
-        let known = self.ids.lock().client;
-        let client = match known {
-            Some(client) => client,
-            None => group.new_client_id(self).await?,
-        };
-        let mut ids = self.ids.lock();
-        ids.last += 1;
-        let request = RequestId { client: *ids.client.get_or_insert(client), sequence: ids.last };
-        ids.open.insert(request.sequence);
-        let watermark = ids.open.first().copied().unwrap_or(request.sequence);
-        Ok(OpenChange { change: Change { request, watermark }, ids: &self.ids })
+        let mut opened = self.ids.lock().open(None);
+        if opened.is_none() {
+            let new = group.new_client_id(self).await?;
+            opened = self.ids.lock().open(Some(new));
+        }
+        Ok(OpenChange { change: opened.expect("a new client id is always accepted"), ids: &self.ids })
     }
 
     /// Sends a request with this ticket, whatever the state of the login is.
@@ -287,7 +275,7 @@ impl Session {
 
     /// Records that this client has changed a PIN. A client that is logged in gets a ticket for the new one.
     pub fn record_new_pin(&self, role: Role, pin: &[u8], ticket: Option<Ticket>) {
-        let salt = self.ids.lock().client.map_or(0, |client| client.nonce);
+        let salt = self.ids.lock().clients.first().map_or(0, |client| client.nonce);
         self.memory.lock().accepted_pins.insert(role, pin, salt);
         if let Some(ticket) = ticket {
             *self.login.lock() = Login::logged_in(ticket);
