@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// Calls to one group that are executed at the same time. That is enough to fill the batches of the log, and far below
-/// a member's limits on connections and on its token's queue.
-const WORKERS_MAX: usize = 32;
+/// Calls to one group that are executed at the same time. The more changes share a sync of the log, the less each costs.
+/// Together with the threads of `values/threads.rs`, these must not need more connections than a member allows one client.
+const WORKERS_MAX: usize = 64;
 /// A thread ends after this time without a call.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// How often the timer checks whether calls still wait.
@@ -26,7 +26,6 @@ struct Shared {
     thread_name: &'static str,
     workers_max: usize,
     state: Mutex<State>,
-    has_work: Condvar,
 }
 
 #[derive(Default)]
@@ -35,7 +34,9 @@ struct State {
     queue: BTreeMap<u64, Job>,
     arrivals: u64,
     workers: usize,
-    idle: usize,
+    /// Wakes the workers that have no job. The last one gets the next job: its stack is still in the cache, it finds its
+    /// own connection, and the workers that only a peak of calls has needed can end.
+    idle: Vec<Arc<Condvar>>,
     has_timer: bool,
     is_closed: bool,
 }
@@ -64,7 +65,7 @@ impl Default for WorkerPool {
 
 impl WorkerPool {
     pub fn new(thread_name: &'static str, workers_max: usize) -> Self {
-        Self(Arc::new(Shared { thread_name, workers_max, state: Mutex::default(), has_work: Condvar::new() }))
+        Self(Arc::new(Shared { thread_name, workers_max, state: Mutex::default() }))
     }
 
     /// Executes a function for which nobody waits. The caller has to bound their number.
@@ -103,7 +104,8 @@ impl WorkerPool {
 
     fn push(&self, job: Job) -> Result<Queued<'_>, Error> {
         let mut state = self.0.state.lock();
-        if state.queue.len() >= state.idle {
+        let idle = state.idle.pop();
+        if idle.is_none() {
             match (state.workers < self.0.workers_max).then(|| self.spawn(self.0.thread_name, Shared::work)) {
                 Some(Ok(())) => state.workers += 1,
                 Some(Err(error)) if state.workers == 0 => {
@@ -111,17 +113,26 @@ impl WorkerPool {
                         "no thread can be started for the call: {error}"
                     )));
                 }
-                _ => state.has_timer = state.has_timer || self.spawn("keyraft-timer", Shared::expire).is_ok(),
+                _ if state.has_timer => {}
+                _ => {
+                    // A worker is often about to return. Without a first pause, each such call would start a timer.
+                    let pause = job.wait_max.min(TIMER_INTERVAL);
+                    state.has_timer = self.spawn("keyraft-timer", move |shared| shared.expire(pause)).is_ok();
+                }
             }
         }
         state.arrivals += 1;
         let number = state.arrivals;
         state.queue.insert(number, job);
-        self.0.has_work.notify_one();
+        // The worker would otherwise be handed the lock, and hold up the next call until it gets a processor.
+        drop(state);
+        if let Some(worker) = idle {
+            worker.notify_one();
+        }
         Ok(Queued(&self.0, number))
     }
 
-    fn spawn(&self, name: &str, task: fn(&Shared)) -> std::io::Result<()> {
+    fn spawn(&self, name: &str, task: impl FnOnce(&Shared) + Send + 'static) -> std::io::Result<()> {
         let shared = self.0.clone();
         std::thread::Builder::new().name(name.into()).spawn(move || task(&shared)).map(drop)
     }
@@ -129,8 +140,11 @@ impl WorkerPool {
 
 impl Drop for WorkerPool {
     fn drop(&mut self) {
-        self.0.state.lock().is_closed = true;
-        self.0.has_work.notify_all();
+        let mut state = self.0.state.lock();
+        state.is_closed = true;
+        for worker in &state.idle {
+            worker.notify_one();
+        }
     }
 }
 
@@ -143,15 +157,16 @@ impl Drop for Queued<'_> {
 
 impl Shared {
     fn work(&self) {
+        let has_work = Arc::new(Condvar::new());
         let (mut state, mut is_needed) = (self.state.lock(), true);
         loop {
             if let Some((_, job)) = state.queue.pop_first() {
                 MutexGuard::unlocked(&mut state, || job.end());
                 is_needed = true;
             } else if is_needed && !state.is_closed {
-                state.idle += 1;
-                is_needed = !self.has_work.wait_for(&mut state, IDLE_MAX).timed_out();
-                state.idle -= 1;
+                state.idle.push(has_work.clone());
+                is_needed = !has_work.wait_for(&mut state, IDLE_MAX).timed_out();
+                state.idle.retain(|other| !Arc::ptr_eq(other, &has_work));
             } else {
                 state.workers -= 1;
                 return;
@@ -160,7 +175,8 @@ impl Shared {
     }
 
     /// Fails late calls while all workers are busy, because a backup or a large key can occupy one for long.
-    fn expire(&self) {
+    fn expire(&self, first_pause: Duration) {
+        std::thread::sleep(first_pause);
         let mut state = self.state.lock();
         while let Some(first) = state.queue.first_entry() {
             match first.get().wait_left() {
@@ -215,6 +231,23 @@ mod tests {
             calls.spawn(async move { pool.run(Duration::MAX, move || Ok(all.wait())).await });
         }
         assert!(calls.join_all().await.iter().all(Result::is_ok));
+    }
+
+    #[tokio::test]
+    async fn single_caller_keeps_one_worker_after_a_peak() {
+        const PEAK: usize = 4;
+        let (pool, all) = (WorkerPool::default(), Arc::new(Barrier::new(PEAK)));
+        for all in std::iter::repeat_n(all, PEAK) {
+            pool.run_detached(move || _ = all.wait()).expect("is queued");
+        }
+        let mut workers = Vec::new();
+        for _ in 0..PEAK {
+            while pool.0.state.lock().idle.len() < PEAK {
+                std::thread::yield_now();
+            }
+            workers.push(pool.run(Duration::MAX, || Ok(std::thread::current().id())).await.expect("runs"));
+        }
+        assert_eq!(workers, [workers[0]; PEAK]);
     }
 
     #[tokio::test]

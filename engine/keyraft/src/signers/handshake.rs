@@ -8,11 +8,13 @@ use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
+/// The handshakes of a process that compute or wait for a signature at the same time.
+const HANDSHAKES_MAX: usize = 32;
 /// How long a handshake waits for a thread. By then, most clients have given up.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Anyone who reaches a server can start handshakes, so they do not share the threads of the program's own calls.
-static THREADS: LazyLock<WorkerPool> = LazyLock::new(WorkerPool::default);
+static THREADS: LazyLock<WorkerPool> = LazyLock::new(|| WorkerPool::new("keyraft-tls", HANDSHAKES_MAX));
 
 /// Runs a TLS handshake with a [`SigningKey`](crate::SigningKey) without blocking the async runtime.
 ///
