@@ -76,7 +76,6 @@ const MUTANT_TESTS: &[MutantTest] = &[
     },
     mutant_test(Mutant::KeepStaleCopy, ("serve", "kill", "6"), 3, "no leftover objects"),
     mutant_test(Mutant::ServeWithoutALease, ("fence", "partition", "12"), 8, "no use after delete"),
-    mutant_test(Mutant::ResumeNothing, ("serve", "kill", "10"), 6, "recovered in time"),
     // openraft stops a member that would lead a term of its own log again, before a checker sees two primaries.
     mutant_test(Mutant::ForgetTheVote, ("serve", "kill", "12"), 6, "simulation"),
     tenant_test(Mutant::ShowForeignKeys, "tenants are separate"),
@@ -104,7 +103,8 @@ const MUTANT_TESTS: &[MutantTest] = &[
 ];
 
 /// Defects that only rare seeds find, or other faults than these. Each has a scenario or a life.
-const IN_SCENARIOS: [Mutant; 13] = [
+const IN_SCENARIOS: [Mutant; 14] = [
+    Mutant::ResumeNothing,
     Mutant::CountUnpreparedMember,
     Mutant::AcknowledgeBeforeAllStore,
     Mutant::TakeSilenceForEmpty,
@@ -125,6 +125,8 @@ fn run_seed(test: &MutantTest, seed: u64, has_defect: bool, out: &Path) -> SeedT
     let mutant = has_defect.then(|| test.mutant.name());
     let mut arguments = vec![
         ["--rung", "sim"],
+        // With session keys, a creation is rarely pending, so it would not reach the defects of its second entry.
+        ["--residency", "token"],
         ["--workload", test.workload],
         ["--mode", test.mode],
         ["--access", test.access],

@@ -4,7 +4,8 @@ use crate::harness::*;
 use cryptoki_sys::CKR_OBJECT_HANDLE_INVALID;
 use keyraft_client::objects::{create_request, created_rows};
 use keyraft_core::domain::{AttributeType, AttributeValue, ObjectId};
-use keyraft_core::limits::ATTEMPT;
+use keyraft_core::limits::{ATTEMPT, MEMBER_DEAD};
+use keyraft_core::mutant::Mutant;
 use keyraft_jepsen_lite::sim::parts::PIN;
 use keyraft_protocol::{
     Answer, Batch, BatchPart, ClientRequest, CompareAndSet, Condition, CoverageState, CreateMethod,
@@ -81,6 +82,24 @@ fn create_is_executed_once_wherever_the_primary_fails() {
             keys.push(first.object);
             restart_and_compare(group, killed, &keys);
         }
+    });
+}
+
+#[test]
+fn next_primary_finishes_a_creation_that_nobody_repeats() {
+    regression(3, &[(Mutant::ResumeNothing, "the creation stays pending")], |group| {
+        // Every member has applied the entry by then, so the next primary finds it pending when it is elected.
+        group.hold_at("finalize.before");
+        let _call = group.spawn(group.socket(0).call(creation(1, "left")));
+        group.wait_held_at("finalize.before");
+        group.kill(0);
+        group.release("finalize.before");
+        group.wait_until(|group| group.primary(1).is_some_and(|primary| primary != 0));
+        group.advance(MEMBER_DEAD + ATTEMPT);
+        assert_eq!(group.status(1).pending, 0, "the creation stays pending");
+        let keys = group.find(1, labelled("left")).expect("has a quorum");
+        assert_eq!(keys.len(), 1);
+        restart_and_compare(group, 0, &keys);
     });
 }
 
