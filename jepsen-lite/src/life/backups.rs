@@ -240,6 +240,7 @@ impl Life<'_> {
 
     fn begin_epoch(&mut self, machine: usize, versions: Versions) -> Checked {
         self.model.begin_epoch(versions);
+        self.unrecorded.note_lost_history();
         self.deleted_keys.clear();
         self.is_application_revoked = false;
         self.unlocked_versions.clear();

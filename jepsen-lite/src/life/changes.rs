@@ -1,5 +1,6 @@
 //! The steps that the model predicts.
 
+use super::audit::Subject;
 use super::model::Outcome;
 use super::operator::{Check, Checked, Life};
 use super::revocations::is_made_but_not_final;
@@ -10,6 +11,7 @@ use super::view::{Values, pin};
 use crate::observations::{BLOCK, encrypt};
 use cryptoki_sys::{CKK_AES, CKM_AES_ECB, CKM_AES_KEY_GEN, CKM_AES_KEY_WRAP_KWP, CKO_SECRET_KEY};
 use keyraft_client::objects::{NewObject, ObjectClient};
+use keyraft_core::clock::Clock;
 use keyraft_core::domain::{
     AttributeType, AttributeValue, Attributes, ClientRole, ContentKey, Feature, KeyAlgorithm, Mechanism,
     ObjectId, UseKind,
@@ -62,8 +64,9 @@ impl Life<'_> {
             self.model.decide();
         }
         let is_due = is_due && self.is_ok && self.model.permits(change);
-        let must_wait = !self.approvals.may_have_leftovers
-            && self.model.possible().iter().all(|one| one.state.demands_approval(change));
+        let (before, start) = (self.model.possible(), Clock.unix());
+        let must_wait =
+            !self.approvals.may_have_leftovers && before.iter().all(|one| one.state.demands_approval(change));
         let result = execute(self);
         let outcome = outcome(&result);
         if must_wait && outcome == Outcome::Done && !self.approvals.has_waited {
@@ -78,6 +81,7 @@ impl Life<'_> {
         match result {
             Ok(()) => {
                 self.answered = Some(at);
+                self.expect_records(at, Subject::all_of(change, &before), start);
                 self.note_final(change);
             }
             // Processes on a busy machine can be too slow.

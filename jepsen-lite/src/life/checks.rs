@@ -1,8 +1,9 @@
 //! What must hold after every step.
 
+use super::audit::{COMPLETED_WITHIN, WRITTEN_WITHIN};
 use super::model::Mismatch;
 use super::operator::{Check, Checked, Life, rows};
-use super::site::block_on;
+use super::site::{MACHINES, block_on};
 use super::state::Key;
 use super::view::{self, MachineClients};
 use futures::future::join_all;
@@ -115,7 +116,30 @@ impl Life<'_> {
             (self.is_damaged, self.model.may_have_forked) = (false, false);
             self.compares_histories = true;
         }
+        // A member that this step kills may have ended since it was read.
+        let steady_since =
+            self.machines.each_ref().map(|one| one.steady_since.filter(|_| !self.is_interrupted));
+        self.unrecorded.note_check(self.is_ok && !self.is_interrupted, &steady_since, self.site.now());
         Ok(())
+    }
+
+    /// Ends a life. The logs that it has destroyed were read before.
+    pub fn check_audit_logs(&mut self) -> Checked {
+        // The last step's kills are over.
+        self.is_interrupted = false;
+        let read_all = |life: &mut Self| (0..MACHINES).for_each(|at| drop(life.read_audit_log(at)));
+        read_all(self);
+        for time in [WRITTEN_WITHIN, COMPLETED_WITHIN] {
+            if !self.unrecorded.is_empty() {
+                self.pause(time)?;
+                self.check()?;
+                read_all(self);
+            }
+        }
+        match self.unrecorded.overdue() {
+            Some(change) => Check::Audit.fails(format!("no audit log has the records of {change:?}")),
+            None => Ok(()),
+        }
     }
 
     /// After a step that has to wait for the end of a conflict: fails if `status` names one both before and after it.

@@ -1,9 +1,11 @@
 //! `apply` and `export`. For the model, a file is the list of the changes that it needs.
 
+use super::audit::Subject;
 use super::changes::outcome;
 use super::model::Outcome;
 use super::operator::{Check, Checked, Life};
 use super::state::{Change, Client, DEFAULT, Key, Permissions, Place, State};
+use keyraft_core::clock::Clock;
 use keyraft_node::exit::Exit;
 use std::collections::BTreeMap;
 
@@ -101,6 +103,7 @@ impl Life<'_> {
             .and_then(|state| changes.iter().try_fold(state, |it, change| it.after(change)));
         let (file, is_due) = (self.new_file(), self.is_ok && after.is_some());
         self.write(&file, text.as_bytes());
+        let (before, start) = (self.model.possible(), Clock.unix());
         let result = self.command(at, &format!("apply {file} {flag}"));
         let is_partial = result.as_ref().is_err_and(|error| error.message.contains("only in part"));
         let outcome = if is_partial { Outcome::Undecided } else { outcome(&result) };
@@ -110,6 +113,8 @@ impl Life<'_> {
         match result {
             Ok(_) => {
                 self.answered = Some(at);
+                let subjects = changes.iter().flat_map(|change| Subject::all_of(change, &before));
+                self.expect_records(at, subjects.collect(), start);
                 self.check_match(at, text, flag)
             }
             Err(error) if is_due && (self.site.is_simulated() || error.exit != Exit::TryAgain) => {

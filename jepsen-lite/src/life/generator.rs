@@ -110,6 +110,11 @@ impl Generator {
         Self { has_rules, has_services, restores_peers, rng, value_rng, topics, planned, serial: 0 }
     }
 
+    /// The step before all others, which draws no number. It is for half of the seeds with each remainder that `new` looks at.
+    pub fn choose_residency(seed: u64, is_simulated: bool) -> Option<Step> {
+        (is_simulated && seed % 8 < 4).then(|| "session-keys".parse().expect("is a step"))
+    }
+
     pub fn next(&mut self, life: &Life<'_>) -> Step {
         let drawn = (0..TRIES).find_map(|_| {
             let beginning = self.planned.pop_front().unwrap_or_else(|| self.draw_beginning(life));

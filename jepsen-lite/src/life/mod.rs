@@ -16,6 +16,7 @@
 //! lists the reason.
 
 // A module uses only those of the groups before it, and of its own group.
+mod audit; // which answered changes must have audit records (pure)
 mod contents; // a value with its earlier contents and its lifetime (pure)
 pub mod coverage; // which commands and requests are drawn
 mod model; // the states that the group may be in (pure)

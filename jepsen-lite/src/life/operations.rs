@@ -3,7 +3,7 @@
 
 use super::operator::{Checked, Life};
 use super::peers::Loss;
-use super::site::Action;
+use super::site::{Action, MACHINES};
 use super::state::{self, Change};
 use super::step::Argument::{self, *};
 use super::step::Step;
@@ -174,6 +174,8 @@ operations! {
         2 "step-down" [Running] |life, s| life.attempt(s.machine(0), "step-down");
     }
     SimulatedFaults {
+        // Before `init` or `form`. A creation then usually takes one log entry.
+        0 "session-keys" [] |life, _| { (0..MACHINES).for_each(|at| life.act(at, Action::UseSessionKeys)); Ok(()) };
         // In the place of `init`.
         0 "form" [OneOf(&["2", "3", "4"]), OneOf(&["ordinary", "locked"])]
             |life, s| life.form(s.number(0) as usize, s.word(1) == "locked");

@@ -1,6 +1,7 @@
 //! What the operator knows about a life, and what every step is made of: commands, and actions on machines.
 
 use super::approvers::NAMES;
+use super::audit::{Subject, Unrecorded, is_late};
 use super::coverage;
 use super::model::{Disk, Model, Versions};
 use super::recovery_keys::{self, KeyNames};
@@ -12,9 +13,11 @@ use derive_more::Display;
 use keyraft::blocking::KeyRing;
 use keyraft_client::objects::{Contender, LeaseTerm};
 use keyraft_client::stream::Stream;
+use keyraft_core::clock::{Clock, UnixMillis};
 use keyraft_core::domain::{
     ApprovalId, ContentKey, FeatureLevel, Generation, ObjectId, PartitionId, Release, Revision,
 };
+use keyraft_engine::audit::Record;
 use keyraft_node::exit::{CommandError, Exit};
 use keyraft_node::member_client::Requests;
 use keyraft_protocol::{GroupStatus, typed};
@@ -49,6 +52,9 @@ pub enum Check {
     /// A watch gets every write once and in order, unless its revision is from an earlier epoch or the history is lost.
     #[display("watches")]
     Watches,
+    /// An answered creation of a key, or change of a value, has its records in an audit log.
+    #[display("audit records")]
+    Audit,
     /// The documented steps bring the group back to OK. Without a loss or a rollback, no member has to be replaced.
     #[display("recovery")]
     Recovery,
@@ -134,6 +140,7 @@ pub struct Life<'a> {
     pub scoped: BTreeSet<String>,
     pub mac: Option<OpenMac>,
     pub approvals: Approvals,
+    pub unrecorded: Unrecorded,
     files: u32,
     counts: &'a mut Counts,
     pub progress: &'a mut dyn FnMut(Progress<'_>),
@@ -308,6 +315,7 @@ impl<'a> Life<'a> {
             scoped: BTreeSet::new(),
             mac: None,
             approvals: Approvals::default(),
+            unrecorded: Unrecorded::default(),
             files: 0,
             counts,
             progress,
@@ -446,7 +454,31 @@ impl<'a> Life<'a> {
         versions.into_iter().map(|version| version.state).collect()
     }
 
+    /// Notes a change that was sent at `start`, and has just been answered. Only simulated logs are read.
+    pub fn expect_records(&mut self, at: usize, subjects: Vec<Subject>, start: UnixMillis) {
+        if self.site.is_simulated() {
+            self.unrecorded.add(subjects, at, &(start..=Clock.unix()), self.site.now());
+        }
+    }
+
+    /// Looks for the expected records in a machine's audit log. Returns the log, or nothing if none is expected.
+    pub fn read_audit_log(&mut self, machine: usize) -> Vec<Record> {
+        let log = if self.unrecorded.is_empty() { Vec::new() } else { self.site.audit_log(machine) };
+        for result in self.unrecorded.note_log(&log) {
+            self.count(if is_late(result) { "audit records written late" } else { "audit records found" });
+        }
+        log
+    }
+
     pub fn act(&mut self, machine: usize, action: Action<'_>) {
+        if matches!(action, Action::Erase | Action::RollBack { .. }) {
+            let log = self.read_audit_log(machine);
+            self.unrecorded.note_lost_log(&log);
+            if self.model.may_have_forked || matches!(action, Action::RollBack { .. }) {
+                self.unrecorded.note_lost_history();
+            }
+        }
+        self.unrecorded.ok_since = None;
         match action {
             Action::Start => self.machines[machine].is_running = true,
             Action::Stop | Action::Kill | Action::CutPower => self.machines[machine].is_running = false,

@@ -37,7 +37,9 @@ pub fn live(
     match *steps {
         Steps::Given(steps) => steps.iter().try_for_each(|step| life.take_step(step))?,
         Steps::Drawn { seed, count } => {
-            let mut generator = Generator::new(seed, life.site.is_simulated());
+            let is_simulated = life.site.is_simulated();
+            Generator::choose_residency(seed, is_simulated).map_or(Ok(()), |step| life.take_step(&step))?;
+            let mut generator = Generator::new(seed, is_simulated);
             for _ in 0..count {
                 let step = generator.next(&life);
                 life.take_step(&step)?;
@@ -47,7 +49,8 @@ pub fn live(
         }
     }
     life.note(format_args!("the life ends with a repair"));
-    life.repair()
+    life.repair()?;
+    life.check_audit_logs()
 }
 
 impl Life<'_> {

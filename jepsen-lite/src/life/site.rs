@@ -4,6 +4,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use http_body_util::{BodyExt, Full};
 use keyraft_core::domain::{ContentKey, FeatureLevel, Name};
+use keyraft_engine::audit::Record;
 use keyraft_node::exit::CommandError;
 use keyraft_node::member_client::MemberClient;
 use serde_json::Value;
@@ -28,6 +29,8 @@ pub enum Action<'a> {
         /// True for a locked group.
         is_locked: bool,
     },
+    /// Its next members keep their keys as session objects, as real ones do with the embedded token. Only simulated.
+    UseSessionKeys,
     /// `keyraft serve`.
     Start,
     /// SIGTERM.
@@ -91,6 +94,10 @@ pub trait Site {
     fn act(&mut self, machine: usize, action: Action<'_>);
     /// The envelopes on a machine's disk. Only the simulation sees them.
     fn stored_contents(&self, _machine: usize) -> Vec<ContentKey> {
+        Vec::new()
+    }
+    /// The records in the audit log on a machine's disk. Only simulated.
+    fn audit_log(&self, _machine: usize) -> Vec<Record> {
         Vec::new()
     }
     /// The machines whose members have ended by themselves since the last call, with the reasons.

@@ -16,7 +16,8 @@ use clap::Parser;
 use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture, join_all};
 use keyraft_client::operator_folder::CERTIFICATE;
-use keyraft_core::domain::{Fingerprint, Name, Release};
+use keyraft_core::domain::{Fingerprint, Name, Release, Residency};
+use keyraft_engine::audit::{self, Record};
 use keyraft_engine::member::{InitGroup, RecoveryPlan, VerifiedBackup, data_dir, wait_until_peers_are_empty};
 use keyraft_engine::transport::{Caller, JoinConnector, JoinTarget, pki};
 use keyraft_node::cli::Cli;
@@ -358,6 +359,7 @@ impl Site for SimulatedSite {
                 let accepted = (0..peers).filter(|_| is_locked).map(|peer| self.name(peer));
                 self.simulation.machines[index].new_group = Some(new_group("keyraft", is_locked, accepted));
             }
+            Action::UseSessionKeys => machine.config.token.residency = Some(Residency::Session),
             Action::Start => machine.start(now).expect(RUNTIME),
             Action::Stop => {
                 machine.shut_down();
@@ -394,6 +396,12 @@ impl Site for SimulatedSite {
 
     fn stored_contents(&self, machine: usize) -> Vec<keyraft_core::domain::ContentKey> {
         self.simulation.machines[machine].disk.stored_contents()
+    }
+
+    fn audit_log(&self, machine: usize) -> Vec<Record> {
+        let dir = audit::directory(&self.simulation.machines[machine].config.dir);
+        let lines = dir.exists().then(|| audit::read_log(&dir, 0).expect(FILES));
+        lines.into_iter().flatten().filter_map(|line| line.expect(FILES).record).collect()
     }
 
     fn take_exits(&mut self) -> Vec<(usize, String)> {

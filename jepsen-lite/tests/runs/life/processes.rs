@@ -153,6 +153,7 @@ impl Site for Processes {
             | Action::CutPower
             | Action::Isolate(_)
             | Action::Compact
+            | Action::UseSessionKeys
             | Action::ExpectGroup { .. } => {
                 panic!("{action:?} is only simulated")
             }

@@ -26,7 +26,8 @@ fn drawn_lives_pass() {
     assert_eq!(code, Some(0), "{output}");
     assert_counted(
         &output,
-        ["checks with OK", "failed changes", "disks rolled back", "changes watched"].map(String::from),
+        ["checks with OK", "failed changes", "disks rolled back", "changes watched", "session-keys"]
+            .map(String::from),
     );
 }
 
@@ -51,6 +52,8 @@ fn scripts_pass_and_have_every_operation() {
         "approvals that were used later",
         "approvals of a suspended operator refused",
         "undecided changes",
+        "audit records found",
+        "audit records written late",
         "uses by the user",
         "conflicts named",
         "lost keys named",
