@@ -1,5 +1,6 @@
 //! Unauthenticated callers, wrong certificates, invalid data, and peers that are slow or silent.
 
+use keyraft_core::clock::Clock;
 use tokio::net::UnixStream;
 
 use super::*;
@@ -396,6 +397,8 @@ async fn applications_do_not_use_up_operator_connections() {
     // Both ends of all connections exceed the usual soft limit of 1,024 files.
     let maximum = getrlimit(Nofile).maximum;
     setrlimit(Nofile, Rlimit { current: maximum, maximum }).expect("is permitted");
+    // The listener runs on this thread. With its clock stopped, no connection is idle, however long all of them take to open.
+    Clock.advance(Duration::ZERO);
     let (path, _, stop) = serve_socket();
 
     let mut applications = Vec::new();
@@ -413,6 +416,8 @@ async fn applications_do_not_use_up_operator_connections() {
     for _ in 0..limits::CONNECTIONS_OPERATORS_MAX + 1 {
         idle.push(connect_operator(&path).await);
     }
+    // Now the applications are idle too, and still must not give way to an operator.
+    Clock.advance(Duration::from_hours(1));
     let operator = connect_operator(&path).await;
     assert!(matches!(ask_status(&operator).await, Ok(Response::Client(Answer::Done))));
     wait_until(|| !idle[0].is_open()).await;
