@@ -217,14 +217,13 @@ async fn crashing_pkcs11_library_restarts_only_its_member() {
 /// An operator's request that crashes every primary is not retried forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn request_that_crashes_members_crashes_at_most_two() {
-    let group = Group::form(&[Embedded, Shim, Shim, Shim, Shim]).await;
-    // The member that receives the request is the last candidate for primary.
-    let first = &group.members[0];
-    group.json(0, &["option", "set", "primary_override", "true"]).await;
-    group.json(0, &["member", "set-priority", &first.id.to_string(), "255"]).await;
+    let group = Group::form(&[Shim; 5]).await;
     make_primary(&group, FAULTY).await;
-    // The new primary distributes the order of candidates with its heartbeats.
-    tokio::time::sleep(limits::MEMBER_DEAD * 2).await;
+    // Any voter can win an election, also the member that receives the request. With a failed token it then passes the
+    // leadership on, and neither creates the key nor crashes.
+    let first = &group.members[0];
+    first.set_token_faults(HEALTH_CHECK_FAILS);
+    wait_logged([first], &["the token failed"]).await;
     group.members[1..].iter().for_each(|member| member.set_token_faults("C_GenerateKeyPair abort"));
     let failure = create_at(&first.socket, "crashes members", EC).await.expect_err("is given up");
     assert_eq!(failure.kind, FailureKind::Suspect, "{failure}");
