@@ -17,8 +17,8 @@ use keyraft_jepsen_lite::sim::parts::{ClientConfig, PIN};
 use keyraft_protocol::Consistency::{self, Linearizable, Local};
 use keyraft_protocol::ValueCondition::{self, Always, IfAbsent, IfRevision};
 use keyraft_protocol::{
-    Answer, ChangePage, ClientRequest, Condition, FailureKind, InvalidValue, Position, SlotAnswer,
-    SlotRequest, Value, ValueCall, ValueChange,
+    Answer, ChangePage, ClientRequest, Condition, FailureKind, InvalidValue, MetadataChange, Position,
+    SlotAnswer, SlotRequest, Value, ValueAnswer, ValueCall, ValueChange, ValueEdit,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -339,6 +339,27 @@ fn revisions_from_before_a_forced_quorum_are_refused() {
         );
         put_if(group, 0, "a", "two", IfRevision(new)).expect("is stored");
         assert_eq!(shown(&watch(group, "", new)), ["a two"]);
+    });
+}
+
+#[test]
+fn repeated_put_of_a_secret_answers_with_its_custom_metadata() {
+    scenario(3, |group| {
+        let mut edit = |sequence, edit| {
+            let call = ValueCall::Edit(change_id(sequence), "a".into(), edit);
+            let answer = group.call(1, operator_call(SlotRequest::Values(call.into())));
+            let Ok(Answer::Operator { reply, .. }) = answer else { panic!("{answer:?}") };
+            match reply.answer {
+                SlotAnswer::Values(ValueAnswer::Edited(_, custom)) => Vec::from_iter(custom),
+                other => panic!("{other:?}"),
+            }
+        };
+        let custom = [("owner".into(), Some("ann".into()))].into();
+        edit(1, ValueEdit::Configure(MetadataChange { may_create: true, custom, ..Default::default() }));
+        for attempt in ["first", "repeated"] {
+            let custom = edit(2, ValueEdit::Put { data: secret("{}"), cas: None });
+            assert_eq!(custom, [("owner".to_string(), "ann".to_string())], "{attempt}");
+        }
     });
 }
 

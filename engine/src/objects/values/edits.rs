@@ -18,7 +18,7 @@ use super::Values;
 use super::index::Holder;
 use super::patch::patched;
 use super::versions::{Versions, no_versions_left};
-use super::writes::Edit;
+use super::writes::CustomMetadata;
 use crate::context::{internal, quoted_label};
 use crate::objects::creation::plan::set_token_attributes;
 use crate::virtual_slot::template::{self, ImportedObject};
@@ -110,15 +110,15 @@ impl Values {
         self.step_of(at, draft, None).await
     }
 
-    /// [`ValueStep::Absent`] if there is nothing to change. The caller has compared `cas`.
+    /// [`ValueStep::Absent`] if there is nothing to change. Also returns the custom metadata from before the edit. The
+    /// caller has compared `cas`.
     pub(super) async fn decide_edit(
         &self,
         at: Target<'_>,
-        &Edit { change: edit, ref custom }: &Edit<'_>,
-    ) -> ApiResult<ValueStep> {
+        edit: &ValueEdit,
+    ) -> ApiResult<(ValueStep, CustomMetadata)> {
         let (mut draft, value) = (self.draft(at)?, at.holders.first().map(|holder| holder.object));
         let before = draft.versions.clone();
-        *custom.lock() = Some(before.metadata.custom.clone());
         match edit {
             ValueEdit::Put { data, cas } => {
                 draft.check_condition(cas.is_some())?;
@@ -154,7 +154,7 @@ impl Values {
         }
         let is_configured = value.is_some() && matches!(edit, ValueEdit::Configure(_));
         if draft.versions == before && !is_configured {
-            return Ok(ValueStep::Absent);
+            return Ok((ValueStep::Absent, before.metadata.custom));
         }
         if draft.versions.present == before.present && value.is_some_and(|it| it.expiry != Expiry::Never) {
             let text = "the value has a lifetime or a lease, and so keeps neither a deleted version nor settings: delete \
@@ -162,7 +162,7 @@ impl Values {
             return Err(ApiError::new(FailureKind::Refused, text));
         }
         draft.versions.metadata.is_secret = true;
-        self.step_of(at, draft, Some(edit)).await
+        Ok((self.step_of(at, draft, Some(edit)).await?, before.metadata.custom))
     }
 
     fn draft(&self, at: Target<'_>) -> ApiResult<Draft> {

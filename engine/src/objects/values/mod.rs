@@ -82,7 +82,7 @@ use crate::router::Router;
 use crate::serving::Serving;
 use index::Holder;
 use reads::Listing;
-use writes::{Edit, Found, Write, single};
+use writes::{Found, Write, Written, single};
 
 /// Executes the requests about values, and has what a member keeps in memory about them.
 #[derive(derive_new::new)]
@@ -194,7 +194,8 @@ impl Values {
                 let transaction = &single(name, data.as_ref(), *condition);
                 ValueAnswer::Written(
                     self.write(&Write { request, transaction, is_single: true, edit: None, permit }, until)
-                        .await?,
+                        .await?
+                        .outcome,
                 )
             }
             ValueCall::Transact(change, transaction) => {
@@ -205,18 +206,18 @@ impl Values {
                 )?;
                 ValueAnswer::Written(
                     self.write(&Write { request, transaction, is_single: false, edit: None, permit }, until)
-                        .await?,
+                        .await?
+                        .outcome,
                 )
             }
             ValueCall::Edit(change, name, edit) => {
                 let parameters = (partition, name, edit, "edit");
                 let request = self.keyring.request_context(change.request, change.watermark, &parameters)?;
                 let transaction = &single(name, None, ValueCondition::Always);
-                let edit = Edit { change: edit, custom: Mutex::default() };
-                let write = Write { request, transaction, is_single: false, edit: Some(&edit), permit };
-                let outcome = self.write(&write, until).await?;
+                let write = Write { request, transaction, is_single: false, edit: Some(edit), permit };
+                let Written { outcome, custom } = self.write(&write, until).await?;
                 // The change has happened, so nothing may fail it now.
-                let custom = match (&outcome, edit.custom.into_inner()) {
+                let custom = match (&outcome, custom) {
                     (ValueOutcome::Added { .. }, Some(custom)) => custom,
                     (ValueOutcome::Added { .. }, None) => {
                         self.custom_metadata(partition, name).await.unwrap_or_default()

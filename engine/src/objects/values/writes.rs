@@ -31,14 +31,17 @@ pub(super) struct Write<'a> {
     /// True for a put or a delete by itself, which has the outcomes and the entry of release 0.3.0.
     pub is_single: bool,
     /// It takes the place of the only write, of which just the name counts.
-    pub edit: Option<&'a Edit<'a>>,
+    pub edit: Option<&'a ValueEdit>,
     pub permit: &'a Permit<'a>,
 }
 
-pub(super) struct Edit<'a> {
-    pub change: &'a ValueEdit,
-    /// The custom metadata that the last decision has found, for the answer. None if only an earlier attempt has got so far.
-    pub custom: parking_lot::Mutex<Option<BTreeMap<String, String>>>,
+pub(super) type CustomMetadata = BTreeMap<String, String>;
+
+/// The result of a write.
+pub(super) struct Written {
+    pub outcome: ValueOutcome,
+    /// What an edit has found, for its answer. None if the outcome is that of an earlier attempt.
+    pub custom: Option<CustomMetadata>,
 }
 
 /// Other transactions wait for these buckets until this is dropped.
@@ -139,25 +142,27 @@ pub(super) fn outcome_of(result: CommandResult) -> ApiResult<ValueOutcome> {
 
 impl Values {
     /// The result of a write, now or from an earlier attempt. Nothing is proposed after `until`.
-    pub(super) async fn write(&self, write: &Write<'_>, until: Instant) -> ApiResult<ValueOutcome> {
-        Ok(match self.commit(write, until).await? {
+    pub(super) async fn write(&self, write: &Write<'_>, until: Instant) -> ApiResult<Written> {
+        let Written { outcome, custom } = self.commit(write, until).await?;
+        let outcome = match outcome {
             // The put of a secret needs the longer form of an entry.
             ValueOutcome::Committed { revision, objects } if write.is_single => {
                 let object = objects.into_iter().flatten().next();
                 object.map_or(ValueOutcome::Absent, |object| ValueOutcome::Changed { revision, object })
             }
             outcome => outcome,
-        })
+        };
+        Ok(Written { outcome, custom })
     }
 
-    async fn commit(&self, write: &Write<'_>, until: Instant) -> ApiResult<ValueOutcome> {
+    async fn commit(&self, write: &Write<'_>, until: Instant) -> ApiResult<Written> {
         for _ in 0..limits::SUPERSEDED_TRIES {
             let decided = self.cx.run_until(until, Box::pin(self.decide_write(write))).await;
             // An earlier attempt may have ended during the wait, and what it has done may refuse this one.
             if let Some(known) = self.cx.repeated(&write.request)? {
-                return outcome_of(CommandResult::Request(known));
+                return Ok(Written { outcome: outcome_of(CommandResult::Request(known))?, custom: None });
             }
-            let (_turn, decided) = decided?;
+            let (_turn, decided, custom) = decided?;
             let early = decided.writes().find_map(|step| match step {
                 ValueStep::Put(..) if write.is_single && mutant::is_on(Mutant::AcknowledgePutEarly) => {
                     step.object()
@@ -170,7 +175,8 @@ impl Values {
             if let Some(object) = early {
                 drop(self.cx.propose(command).now_or_never());
                 let applied = self.cx.state.read(|state| state.revisions().at(state.applied()));
-                return Ok(ValueOutcome::Changed { revision: Revision(applied.0 + 1), object });
+                let outcome = ValueOutcome::Changed { revision: Revision(applied.0 + 1), object };
+                return Ok(Written { outcome, custom });
             }
             match self.cx.propose(command).await? {
                 CommandResult::Rejected(
@@ -179,7 +185,7 @@ impl Values {
                     | Rejection::NoSuchObject(_)
                     | Rejection::StaleGeneration(_),
                 ) => {}
-                result => return outcome_of(result),
+                result => return Ok(Written { outcome: outcome_of(result)?, custom }),
             }
         }
         Err(ApiError::new(FailureKind::Busy, "the partition's data objects keep changing: try again"))
@@ -189,7 +195,7 @@ impl Values {
     async fn decide_write(
         &self,
         &Write { transaction, permit, edit, .. }: &Write<'_>,
-    ) -> ApiResult<(Turn<'_>, ValueTransaction)> {
+    ) -> ApiResult<(Turn<'_>, ValueTransaction, Option<CustomMetadata>)> {
         let (partition, Transaction { conditions, writes }) = (permit.partition(), transaction);
         let generation = match edit.is_some() || writes.iter().any(|(_, put)| put.is_some()) {
             true => self.keyring.writable_generation().await?,
@@ -208,8 +214,8 @@ impl Values {
         }
         let (at, only_puts) =
             (self.cx.clock.unix(), edit.is_some() || writes.iter().all(|(_, put)| put.is_some()));
-        let unmet =
-            edit.map_or_else(|| found.unmet(state, transaction), |edit| found.unmet_cas(state, edit.change));
+        let unmet = edit.map_or_else(|| found.unmet(state, transaction), |edit| found.unmet_cas(state, edit));
+        let mut custom = None;
         let steps = match unmet {
             Some((condition, current)) => Err(ValueOutcome::Unmet { condition, current }),
             None => {
@@ -217,7 +223,11 @@ impl Values {
                 for (((name, put), holders), bucket) in writes.iter().zip(&found.written).zip(written) {
                     let target = Target { state, name, holders, permit, generation, now: at };
                     let step = match (edit, put, holders.first()) {
-                        (Some(edit), ..) => self.decide_edit(target, edit).await?,
+                        (Some(edit), ..) => {
+                            let (step, metadata) = self.decide_edit(target, edit).await?;
+                            custom = Some(metadata);
+                            step
+                        }
                         (None, Some(put), _) => {
                             let has_condition =
                                 conditions.iter().any(|(other, it)| other == name && it.names_a_version());
@@ -242,7 +252,7 @@ impl Values {
         let expiring =
             found.checked.iter().flatten().filter(|value| value.object.expires()).map(Holder::id).collect();
         let is_unconditional = match edit {
-            Some(edit) => matches!(edit.change, ValueEdit::Put { cas: None, .. }),
+            Some(edit) => matches!(edit, ValueEdit::Put { cas: None, .. }),
             None => only_puts && conditions.iter().all(|(_, it)| *it == ValueCondition::Always),
         };
         Ok((
@@ -256,6 +266,7 @@ impl Values {
                 at,
                 steps,
             },
+            custom,
         ))
     }
 
