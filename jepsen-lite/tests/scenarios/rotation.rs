@@ -6,7 +6,8 @@ use keyraft_client::objects::create_request;
 use keyraft_client::objects::rings::{Ring, RingChange, RingSettings, RingSpec, RingVersion};
 use keyraft_core::domain::{
     AttributeType as A, AttributeValue as V, Attributes, Expiry, Generation, GroupOption, KeyAlgorithm,
-    Mechanism, ObjectId, Parameters, RingRecord, RotationInterval, RotationReason, UseKind,
+    Mechanism, ObjectId, Parameters, PartitionChange, PartitionId, PartitionSettings, RingRecord,
+    RotationInterval, RotationReason, UseKind,
 };
 use keyraft_core::limits::*;
 use keyraft_engine::member::data_dir;
@@ -356,5 +357,28 @@ fn restored_version_does_not_enter_a_ring_that_begins_at_the_same_time() {
         let objects = group.socket(0).objects();
         let listing = group.run(async move { ring().describe(&objects).await }).expect("exists");
         assert_eq!(listing.versions.len(), 1);
+    });
+}
+
+#[test]
+fn moved_version_waits_for_a_ring_that_begins_in_the_other_partition() {
+    scenario(3, |group| {
+        let ring = || Ring::new("orders".parse().expect("is a name"));
+        let (spec, objects) = (RingSpec::new(KeyAlgorithm::Aes { bits: 256 }), group.socket(0).objects());
+        let old = group.run(async move { ring().create(&objects, &spec).await }).expect("is created").0;
+        let change = PartitionChange::Move(vec![old.versions[0].key.object], name("ca"));
+        group.change_partition("ca", PartitionChange::Create(PartitionSettings::default()));
+        group.hold_at("finalize.before");
+        let objects = group.socket(1).objects().in_partition(PartitionId(1));
+        let creation = group.spawn(async move { ring().create(&objects, &spec).await });
+        group.wait_held_at("finalize.before");
+        let objects = group.socket(2).objects();
+        let moved = group.spawn(async move { objects.change_partition(&name("default"), change).await });
+        group.advance(3 * RETRY_PAUSE);
+        assert!(moved.is_empty(), "the member repeats the move while the ring is busy");
+        group.release("finalize.before");
+        let refusal = group.finish(moved).expect_err("is refused");
+        assert!(refusal.message.contains("another key ring"), "{refusal}");
+        assert_eq!(group.finish(creation).expect("is created").0.versions.len(), 1);
     });
 }
