@@ -117,7 +117,11 @@ pub(super) fn enable_backups(installation: &Installation, group: &GroupStatus) -
         let mut command = Command::new("systemctl");
         output(command.args(arguments).arg(BACKUP_TIMER)).map_err(|e| start_error(&command, &e))
     };
-    if run(&["is-enabled"])?.stdout.trim_ascii() != b"disabled" {
+    let answer = run(&["is-enabled"])?;
+    if let Some(warning) = missing_timer_warning(&answer.stdout, &answer.stderr) {
+        eprintln!("{warning}");
+    }
+    if answer.stdout.trim_ascii() != b"disabled" {
         return Ok(false);
     }
     let enabled = run(&["enable", "--now"])?;
@@ -127,6 +131,19 @@ pub(super) fn enable_backups(installation: &Installation, group: &GroupStatus) -
     let why = String::from_utf8_lossy(&enabled.stderr);
     let what = format!("'systemctl enable --now {BACKUP_TIMER}' failed: {}", why.trim());
     Err(CommandError::new(Exit::Unexpected, what, "correct it, then run 'keyraft setup' again"))
+}
+
+/// Reads the answer of `systemctl is-enabled`. For a missing unit, older versions of systemd print only an error.
+fn missing_timer_warning(stdout: &[u8], stderr: &[u8]) -> Option<String> {
+    let why = match stdout.trim_ascii() {
+        b"not-found" => "it is not installed".into(),
+        b"" => String::from_utf8_lossy(stderr.trim_ascii()),
+        _ => return None,
+    };
+    Some(format!(
+        "warning: this machine writes no daily backups, because setup cannot enable {BACKUP_TIMER} ({why}). Copy it and \
+         keyraft-backup.service from keyraft's archive or source to /etc/systemd/system, then run 'keyraft setup' again"
+    ))
 }
 
 pub(super) enum StartedMember {
@@ -306,4 +323,22 @@ pub(super) fn run_last_step(step: impl FnOnce() -> Result<()>) -> Result<()> {
     let next =
         if let Target::Setup(Some(child)) = *target { Target::Supervisor(child) } else { Target::Finished };
     step().inspect(|()| *target = next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_timer_gets_a_warning() {
+        for (stdout, stderr, why) in
+            [("not-found\n", "", "(it is not installed)"), ("", "No such file\n", "(No such file)")]
+        {
+            let warning = missing_timer_warning(stdout.as_bytes(), stderr.as_bytes()).expect("warns");
+            assert!(warning.contains(why) && warning.contains("/etc/systemd/system"), "{warning}");
+        }
+        for state in ["enabled\n", "disabled\n", "masked\n"] {
+            assert_eq!(missing_timer_warning(state.as_bytes(), b""), None);
+        }
+    }
 }
