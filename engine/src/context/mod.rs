@@ -217,7 +217,8 @@ impl Context {
     }
 
     pub fn peer_group(&self) -> PeerGroup {
-        PeerGroup { id: self.group, epoch: self.epoch, members: self.members().len() }
+        let first_revision = self.state.read(|state| state.revisions().at(LogIndex(0)));
+        PeerGroup { id: self.group, epoch: self.epoch, members: self.members().len(), first_revision }
     }
 
     pub fn other_members(&self) -> Vec<MemberId> {

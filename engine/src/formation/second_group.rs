@@ -2,6 +2,10 @@
 //!
 //! A hello names a group and an epoch, but anybody can send one. That is enough to refuse a restore. A member stops only
 //! for an answer that is encrypted with the join secret.
+//!
+//! A machine that returns with old data must not stop the group that an operator has continued in the meantime. Two things
+//! can make it look like the rightful one. A new epoch counts on from its backup or its survivor, so an abandoned history
+//! may have a higher number. And a new epoch begins with one member, so an abandoned group may have a longer member list.
 
 use super::{Formation, ask};
 use crate::transport::PeerNetwork;
@@ -63,8 +67,11 @@ fn answered<T>(answers: Vec<Option<T>>) -> Vec<T> {
     answers.into_iter().flatten().collect()
 }
 
-/// A later epoch prevails. Another group prevails if most peers run it, or if it is larger and the own one has at most
-/// half of the peers. Between groups of the same size, the member that already runs prevails.
+/// A higher epoch prevails if it has also begun later. If the two orders disagree, a clock may be wrong, and nobody stops.
+///
+/// Another group prevails if most peers run it, or if it is larger and the own one has at most half of the peers. Between
+/// groups of the same size, the member that already runs prevails. Against a group that an operator has continued, the size
+/// counts only if most members of the other one run.
 fn prevailing(
     own: PeerGroup,
     is_starting: bool,
@@ -73,11 +80,12 @@ fn prevailing(
 ) -> Option<(String, PeerGroup)> {
     let prevails = |theirs: &PeerGroup| {
         if theirs.id == own.id {
-            return theirs.epoch > own.epoch;
+            return theirs.epoch > own.epoch && theirs.first_revision > own.first_revision;
         }
         let running = proven.iter().filter(|(_, other)| other.id == theirs.id).count();
         let is_larger = theirs.members > own.members || is_starting && theirs.members == own.members;
-        running * 2 > peers || is_larger && own.members * 2 <= peers
+        let size_counts = own.epoch == ClusterEpoch(1) || running * 2 > theirs.members;
+        running * 2 > peers || size_counts && is_larger && own.members * 2 <= peers
     };
     proven.iter().find(|(_, theirs)| prevails(theirs)).cloned()
 }
@@ -85,22 +93,35 @@ fn prevailing(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use keyraft_core::domain::Revision;
 
     #[test]
     fn only_the_earlier_epoch_or_the_stray_group_stops() {
-        let group =
-            |id, epoch, members| PeerGroup { id: GroupId([id; 8]), epoch: ClusterEpoch(epoch), members };
+        let group = |id, epoch, members, began| PeerGroup {
+            id: GroupId([id; 8]),
+            epoch: ClusterEpoch(epoch),
+            members,
+            first_revision: Revision(began),
+        };
         let (whole, forced, lone, replaced) =
-            (group(1, 1, 3), group(1, 2, 1), group(2, 1, 1), group(3, 1, 3));
+            (group(1, 1, 3, 0), group(1, 2, 1, 10), group(2, 1, 1, 0), group(3, 1, 3, 0));
+        // The backup is from the first epoch, and is restored last.
+        let (forced_again, restored) = (group(1, 3, 1, 20), group(1, 2, 1, 30));
         for (own, others, at_start, later) in [
             (whole, vec![whole, forced], true, true),
             (forced, vec![whole, whole], false, false),
             (lone, vec![whole], true, true),
             (whole, vec![lone, forced], true, true),
-            (whole, vec![lone, group(4, 1, 1)], false, false),
+            (whole, vec![lone, group(4, 1, 1, 0)], false, false),
             (lone, vec![forced], true, false),
             (whole, vec![replaced], false, false),
             (replaced, vec![whole, whole], true, true),
+            (forced, vec![forced_again], true, true),
+            (restored, vec![forced_again, forced_again], false, false),
+            (forced_again, vec![restored], false, false),
+            (restored, vec![replaced], false, false),
+            (restored, vec![replaced, replaced], true, true),
+            (restored, vec![lone], true, false),
         ] {
             let proven = Vec::from_iter(others.into_iter().map(|other| (String::new(), other)));
             let stops = [true, false].map(|is_starting| prevailing(own, is_starting, 3, &proven).is_some());

@@ -4,7 +4,7 @@ use crate::run::fuzz;
 use crate::samples::{bytes, topology};
 use data_encoding::BASE32_NOPAD;
 use keyraft_core::domain::{
-    ClusterEpoch, Envelope, Fingerprint, Generation, GroupId, InviteId, MemberId, ServingRole,
+    ClusterEpoch, Envelope, Fingerprint, Generation, GroupId, InviteId, MemberId, Revision, ServingRole,
 };
 use keyraft_core::{codec, limits};
 use keyraft_custody::admission::{
@@ -249,8 +249,13 @@ fn messages_of_peers() {
     // The recordings have the topology in other answers. Each encoding begins with the codec's version.
     let enrolled = PeerAnswer::Enrolled(vec![6], Box::new(topology()));
     assert_eq!(bytes(&enrolled), [&[1, 3, 1, 6], &bytes(&topology())[1..]].concat());
-    let group = PeerAnswer::Group(PeerGroup { id: GROUP, epoch: ClusterEpoch(2), members: 3 });
-    assert_eq!(bytes(&(PeerRequest::Group, &group)), [1, 3, 8, 7, 7, 7, 7, 7, 7, 7, 7, 2, 3]);
+    let group = PeerAnswer::Group(PeerGroup {
+        id: GROUP,
+        epoch: ClusterEpoch(2),
+        members: 3,
+        first_revision: Revision(5),
+    });
+    assert_eq!(bytes(&(PeerRequest::Group, &group)), [1, 3, 8, 7, 7, 7, 7, 7, 7, 7, 7, 2, 3, 5]);
     fuzz(vec![encoded, bytes(&(vec![PeerRequest::Group], vec![enrolled, group]))], |input| {
         codec::decode::<(Vec<PeerRequest>, Vec<PeerAnswer>)>(input, limits::FRAME_UNPROVEN_MAX_BYTES).is_ok()
     });

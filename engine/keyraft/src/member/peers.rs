@@ -130,10 +130,11 @@ impl MemberOptions {
     /// Two groups must not both accept changes. So a member is refused, or [fails](Member::failed) later, if a peer with
     /// the same secret proves one of the following. Its directory stays as it is.
     ///
-    /// - The group was restored, or has [continued without it](MemberOptions::force_quorum).
+    /// - The group was restored, or has [continued without it](MemberOptions::force_quorum). A history that
+    ///   was given up for an earlier backup proves nothing, even if its epoch has a higher number.
     /// - Most peers run another group.
     /// - The peer has a larger group, and the own one has at most half as many members as there are peers. At a start, a
-    ///   group of the same size is enough.
+    ///   group of the same size is enough. If the own group was restored or forced, most members of the other have to run.
     ///
     /// A group without a [recovery key](MemberOptions::recovery_key) has no backups. Each start then logs the warning
     /// KR2306, unless [`MemberOptions::without_recovery_key`] is set.

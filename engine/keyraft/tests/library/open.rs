@@ -240,6 +240,24 @@ async fn old_members_stop_if_a_peer_proves_a_later_epoch() -> Outcome {
 }
 
 #[tokio::test]
+async fn abandoned_history_with_a_higher_epoch_does_not_stop_the_group() -> Outcome {
+    let (site, key) = (Site::new(), keyraft::create_recovery_key().await?);
+    let mut member = site.alone(2, SECRET).recovery_key(key.public.clone()).open().await?;
+    put(&member, "first").await?;
+    for backup in ["epoch-1", "epoch-2"].map(|name| site.path(name)) {
+        member.group().admin().backup_to_file(&backup).await?;
+        site.lose(2, member).await;
+        member = site.alone(2, SECRET).restore_group(backup, key.private.clone()).await?.0;
+    }
+    member.stop().await;
+    site.alone(0, SECRET).restore_group(site.path("epoch-1"), key.private.clone()).await?.0.stop().await;
+
+    let [restored, _, abandoned] = site.all();
+    let _running = abandoned.open().await?;
+    put(&restored.open().await?, "second").await
+}
+
+#[tokio::test]
 async fn own_pin_is_not_replaced() -> Outcome {
     let site = Site::new();
     let with_pin = site.alone(0, SECRET).token_pin("1234-token");

@@ -8,7 +8,7 @@
 use crate::{Dependencies, SecretBytes, Topology};
 use keyraft_core::domain::{
     ApprovalId, ClusterEpoch, DomainId, Envelope, Fingerprint, GroupId, InviteId, MemberId, MemberInfo, Name,
-    OperatorRole, ServingRole, TokenReport,
+    OperatorRole, Revision, ServingRole, TokenReport,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -150,6 +150,8 @@ pub struct PeerGroup {
     pub epoch: ClusterEpoch,
     /// The length of its member list.
     pub members: usize,
+    /// Where the revisions of its epoch begin. That is above those of the epoch that it continues, and follows the clock.
+    pub first_revision: Revision,
 }
 
 /// A machine that wants to become a member.
