@@ -11,7 +11,7 @@ pub use crate::group::options::{find_option, parse_option};
 pub use crate::group::status;
 pub use crate::key_rings::ring::group_epoch;
 #[cfg(feature = "hsm-member")]
-pub use crate::member::{ensure, second_group::wait_for_reason_to_stop};
+pub use crate::member::ensure;
 pub use crate::members::changes::INVITATION_LIFE_SECONDS;
 pub use crate::members::removal::{Removed, Urgency, last_removed_named, removed_named};
 pub use crate::partitions::{percent_encode, token_uri};

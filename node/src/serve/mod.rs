@@ -15,7 +15,6 @@ use crate::engine::errors::{wait_for_address, wait_for_token};
 use crate::engine::open_storage_to_serve;
 use crate::exit::{CommandError, Exit, Result};
 use crate::process;
-use keyraft::operations::wait_for_reason_to_stop;
 use keyraft_core::events::Event;
 use keyraft_core::group_size;
 use keyraft_engine::member::{
@@ -105,7 +104,6 @@ pub async fn serve(config: &Config, again: bool, raft_runtime: tokio::runtime::H
     tracing::info!(code = Event::MemberReady.code(), member = %running.member(), socket = %config.member.socket.display(), "ready");
     let open_timeout = config.member.token.settings.timeouts.open;
     let probe: &TokenProbe = &move || Box::pin(supervisor::try_token_in_new_process(open_timeout));
-    let mut after_stop = Ok(());
     let error = tokio::select! {
         signal = process::stop_signal() => {
             tracing::info!(code = Event::MemberStopping.code(), signal, "stopping");
@@ -115,11 +113,6 @@ pub async fn serve(config: &Config, again: bool, raft_runtime: tokio::runtime::H
         () = keyraft::operations::ensure::removed_before_start(&config.member.dir, formation.as_ref()) => {
             let what = format!("{} was removed from its group", running.member());
             return Err(CommandError::refused(what, "run 'keyraft setup', which lets it join again"));
-        }
-        reason = wait_for_reason_to_stop(running.monitor(), &config.member, formation.as_ref(), !again) => {
-            let remedy = "if it may have the last copy of a key, first start it without the section [formation]";
-            after_stop = Err(CommandError::refused(reason, remedy));
-            None
         }
         never = client_folder::keep_updated(config) => match never {},
     };
@@ -133,7 +126,7 @@ pub async fn serve(config: &Config, again: bool, raft_runtime: tokio::runtime::H
         None => {
             let _drained = http.drain().await;
             running.stop().await;
-            after_stop
+            Ok(())
         }
         // The state in memory cannot be trusted any more, so the member stops immediately and continues from
         // its disk.

@@ -262,16 +262,7 @@ fn peers_that_need_a_request_create_one_group_for_it() {
     peers.expect_log(0, "keyraft setup --create-now");
     peers.machines[0].stop();
     peers.start(0, &format!("{options}0000000000"));
-    (0..2).for_each(|at| peers.expect_log(at, "The group has 2 members"));
-
-    // A peer that the group has left behind stops, as it does in a program.
-    peers.machines[1].stop();
-    peers.machines[0].stop();
-    peers.machines[0].json("force-quorum --discard-other-members");
-    peers.machines[0].child =
-        Some(peers.machines[0].command("serve").stderr(Stdio::null()).spawn().expect("starts"));
-    peers.machines[0].wait_for_status(|status| status["can_change"] == true);
-    peers.machines[1].expect_error("serve", 4, "has the later epoch");
+    peers.expect_log(0, "The group has 2 members");
 }
 
 #[test]

@@ -23,6 +23,6 @@ pub(crate) mod peers; // a group that forms itself
 pub(crate) mod recovery_key;
 pub(crate) mod restore;
 pub(crate) mod runtime; // the threads of members
-pub(crate) mod second_group; // stops a member beside a second group
+mod second_group; // stops a member beside a second group
 mod supervisor; // restarts the engine
 mod token_pin; // the PIN of an embedded token that the program has given none

@@ -1,19 +1,17 @@
-//! Keeps a member with peers from running beside a second group, in a program and in `keyraft serve`. The engine's
-//! `formation` decides which one stops.
+//! Keeps a member with peers from running beside a second group. The engine's `formation` decides which one stops.
 
 use super::runtime::spawn_cancellable;
 use crate::Error;
 use keyraft_client::domain::{ClusterEpoch, GroupId};
-use keyraft_client::events::Event;
 use keyraft_client::limits;
 use keyraft_engine::formation::{Formation, find_prevailing_peer, running_peers};
 use keyraft_engine::member::{MemberConfig, Monitor};
 use keyraft_engine::transport::Pinned;
 
 /// Asks the peers once, and says why this member has to stop.
-pub(super) async fn reason_to_stop<D>(
+pub(super) async fn reason_to_stop(
     member: &Monitor,
-    config: &MemberConfig<D>,
+    config: &MemberConfig,
     formation: Option<&Formation>,
     is_starting: bool,
 ) -> Option<String> {
@@ -35,23 +33,17 @@ pub(super) async fn reason_to_stop<D>(
     })
 }
 
-/// Asks the peers until this member has to stop, because a peer may have been down or cut off at its start. Logs the
-/// reason, and returns it. With `is_starting`, the first question is that of a start, and is asked at once.
-pub async fn wait_for_reason_to_stop<D>(
+/// The same while it runs, because a peer may have been down or cut off at its start.
+pub(super) async fn wait_for_reason_to_stop(
     member: Monitor,
-    config: &MemberConfig<D>,
+    config: &MemberConfig,
     formation: Option<&Formation>,
-    mut is_starting: bool,
 ) -> String {
     while formation.is_some() {
-        if !is_starting {
-            tokio::time::sleep(limits::FORMER_MEMBERS_INTERVAL).await;
-        }
-        if let Some(reason) = reason_to_stop(&member, config, formation, is_starting).await {
-            tracing::error!(code = Event::OtherEpochRuns.code(), "the member stops: {reason}");
+        tokio::time::sleep(limits::FORMER_MEMBERS_INTERVAL).await;
+        if let Some(reason) = reason_to_stop(&member, config, formation, false).await {
             return reason;
         }
-        is_starting = false;
     }
     std::future::pending().await
 }

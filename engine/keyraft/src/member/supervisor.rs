@@ -67,7 +67,8 @@ pub(crate) async fn supervise(
                 let reason = "the member was removed from its group: stop it, and call open or form_group again".into();
                 FatalError { reason, restart_helps: false }
             }
-            reason = wait_for_reason_to_stop(engine.monitor(), &config, formation.as_ref(), false) => {
+            reason = wait_for_reason_to_stop(engine.monitor(), &config, formation.as_ref()) => {
+                tracing::error!(code = Event::OtherEpochRuns.code(), "the member stops: {reason}");
                 local.stop();
                 failure.send_replace(Some(reason));
                 break;
