@@ -236,6 +236,7 @@ impl Machine {
             name: self.config.name.clone(),
             ..config(index, copy.config.dir.clone(), &copy.token)?
         };
+        copy.config.token.residency = self.config.token.residency;
         if keeps_address {
             copy.config.advertise = self.address();
         }
