@@ -15,7 +15,7 @@ mod rows; // the rows that interfaces share
 use crate::members::Group;
 use crate::table::{self, print_progress};
 use crate::{Fallible, Options};
-use call::{Interface, Lacking};
+use call::{Call, Interface, Lacking};
 use command::CommandLine;
 use keyraft_launcher::free_port;
 use rows::{Meter, Row};
@@ -71,10 +71,12 @@ pub async fn run(options: &Options) -> Fallible<()> {
     if status.success() { Ok(()) } else { Err(format!("the measuring process has failed: {status}").into()) }
 }
 
-/// A row with its name, its size, and the time of one call in each interface that has the feature.
-type Measured = (String, String, [Option<Duration>; 5]);
+/// The time of one call, or why there is none. None if the interface lacks the feature.
+type Cell = Option<Result<Duration, String>>;
+/// A row with its name, its size, and a cell for each interface.
+type Measured = (String, String, [Cell; 5]);
 
-/// The measuring process.
+/// The measuring process. A failure is reported at the end, so that it costs no other cell.
 pub fn measure(setup: &str) -> Fallible<()> {
     let setup: Setup = serde_json::from_str(setup)?;
     let commands = CommandLine::new(&setup.home);
@@ -86,28 +88,29 @@ pub fn measure(setup: &str) -> Fallible<()> {
         Box::new(library::Library::open(&setup)?),
         Box::new(CommandLine::new(&setup.home)),
     ];
-    let mut measure = |row: Row, size: String| -> Fallible<Measured> {
+    let mut measure = |row: Row, size: String| -> Measured {
         print_progress(format!("wide: {} {size}", row.name()));
-        let mut times = [None; 5];
-        for ((interface, time), column) in interfaces.iter_mut().zip(&mut times).zip(&COLUMNS[2..]) {
-            *time = match Meter::new(interface.as_mut(), &commands, setup.is_quick).measure(row) {
-                Err(error) if error.is::<Lacking>() => None,
-                result => Some(result.map_err(|error| format!("{}, {column}: {error}", row.name()))?),
-            };
-        }
-        Ok((row.name(), size, times))
+        let cells = interfaces.each_mut().map(|interface| {
+            let cell = to_cell(Meter::new(interface.as_mut(), &commands, setup.is_quick).measure(row));
+            if matches!(cell, Some(Err(_))) {
+                // The failure may have closed the connection. If this fails too, the next row says why.
+                let _ = interface.call(Call::LogIn);
+            }
+            cell
+        });
+        (row.name(), size, cells)
     };
     let mut measured = Vec::new();
     for row in rows::by_input() {
-        measured.push(measure(row, row.input())?);
+        measured.push(measure(row, row.input()));
     }
     let mut stages = Vec::new();
     for count in [10, if setup.is_quick { 100 } else { 2_000 }] {
-        let mut stage = operator::fill(&commands, count)?;
+        let mut stage = operator::fill(&commands, count);
         for row in rows::by_group(count) {
-            stage.push(measure(row, format!("group of {count}"))?);
+            stage.push(measure(row, format!("group of {count}")));
         }
-        stage.extend(operator::measure(&commands, setup.is_quick, count)?);
+        stage.extend(operator::measure(&commands, setup.is_quick, count));
         stages.push(stage);
     }
     measured
@@ -117,17 +120,43 @@ pub fn measure(setup: &str) -> Fallible<()> {
         &COLUMNS,
         &cells(&measured),
     );
-    Ok(())
+    let failures = failures(&measured);
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
+}
+
+fn to_cell(time: Fallible<Duration>) -> Cell {
+    match time {
+        Ok(time) => Some(Ok(time)),
+        Err(error) if error.is::<Lacking>() => None,
+        Err(error) => {
+            print_progress(format!("failed: {error}"));
+            Some(Err(error.to_string()))
+        }
+    }
+}
+
+fn failures(measured: &[Measured]) -> Vec<String> {
+    let mut failures = Vec::new();
+    for (name, size, cells) in measured {
+        for (cell, column) in cells.iter().zip(&COLUMNS[2..]) {
+            if let Some(Err(error)) = cell {
+                failures.push(format!("{name} {size}, {column}: {error}"));
+            }
+        }
+    }
+    failures
 }
 
 fn cells(measured: &[Measured]) -> Vec<Vec<String>> {
-    let cell = |(column, time): (usize, &Option<Duration>)| {
-        let fastest = measured.iter().filter_map(|(.., times)| times[column]).min();
-        time.zip(fastest).map_or(String::new(), |(time, fastest)| {
-            let millis = time.as_secs_f64() * 1e3;
+    let cell = |(column, cell): (usize, &Cell)| match cell {
+        None => String::new(),
+        Some(Err(_)) => "failed".into(),
+        Some(Ok(time)) => {
+            let times = measured.iter().filter_map(|(.., cells)| cells[column].clone()?.ok());
+            let (millis, fastest) = (time.as_secs_f64() * 1e3, times.fold(*time, Duration::min));
             let decimals = if millis < 10.0 { 2 } else { 0 };
             format!("{millis:.decimals$} ({:.0})", time.div_duration_f64(fastest))
-        })
+        }
     };
     let row = |(name, size, times): &Measured| {
         [name.clone(), size.clone()].into_iter().chain(times.iter().enumerate().map(cell)).collect()
@@ -142,11 +171,22 @@ mod tests {
     #[test]
     fn each_time_is_compared_with_the_fastest_of_its_column() {
         let row = |first, last: Option<u64>| {
-            let times = [Some(first), None, None, None, last].map(|time| time.map(Duration::from_micros));
+            let times =
+                [Some(first), None, None, None, last].map(|time| time.map(Duration::from_micros).map(Ok));
             (String::new(), String::new(), times)
         };
         let cells = cells(&[row(50, None), row(2_000, Some(12_300))]);
         assert_eq!(cells[0][2..], ["0.05 (1)", "", "", "", ""]);
         assert_eq!(cells[1][2..], ["2.00 (40)", "", "", "", "12 (1)"]);
+    }
+
+    #[test]
+    fn failure_costs_only_its_own_cell() {
+        let time = Ok(Duration::from_millis(20));
+        let times: [Fallible<Duration>; 5] =
+            [time, Err("refused".into()), Err(Lacking.into()), Err(Lacking.into()), Err(Lacking.into())];
+        let measured = [(String::from("sign"), String::from("32 B"), times.map(to_cell))];
+        assert_eq!(cells(&measured)[0][2..], ["20 (1)", "failed", "", "", ""]);
+        assert_eq!(failures(&measured), ["sign 32 B, KMIP: refused"]);
     }
 }

@@ -152,6 +152,8 @@ impl Interface for Module {
                 self.session.destroy_object(key).map(|()| Answer::Done)?
             }
             Call::LogIn => {
+                // The handles of private objects end with the login.
+                self.handles.clear();
                 self.session.logout()?;
                 self.session.login(UserType::User, Some(&AuthPin::new(PIN.into()))).map(|()| Answer::Done)?
             }

@@ -2,8 +2,8 @@
 
 use super::call::{KeyKind, ROTATED, WRAPPED_KEY, WRAPPING_KEY};
 use super::command::{CommandLine, puts};
-use super::rows::{VALUES_EACH, WRAP_EXAMPLE, check, median_time, unique};
-use super::{MEMBERS, Measured};
+use super::rows::{ADDING_CALLS_MAX, VALUES_EACH, WRAP_EXAMPLE, check, median_time, unique};
+use super::{MEMBERS, Measured, to_cell};
 use crate::Fallible;
 use crate::members::PIN;
 use crate::table::print_progress;
@@ -35,7 +35,7 @@ pub fn prepare(commands: &CommandLine) -> Fallible<()> {
         commands
             .run(&format!("key import aes:256 --encoding hex --label {label}{flag}"), value.as_bytes())?;
     }
-    Ok(())
+    Ok(std::fs::write(commands.home.join("audited"), commands.run("key sign audited", b"document")?)?)
 }
 
 /// Times a command whose output must have a text this many times.
@@ -57,13 +57,13 @@ fn time(
     Ok(took)
 }
 
-fn row(name: &str, size: String, time: Duration) -> Measured {
+fn row(name: &str, size: String, time: Fallible<Duration>) -> Measured {
     print_progress(format!("wide: {name} {size}"));
-    (name.into(), size, [None, None, None, None, Some(time)])
+    (name.into(), size, [None, None, None, None, to_cell(time)])
 }
 
 /// Adds this many key rings, with the keys, clients and values that belong to them. Each step is timed once.
-pub fn fill(commands: &CommandLine, count: usize) -> Fallible<Vec<Measured>> {
+pub fn fill(commands: &CommandLine, count: usize) -> Vec<Measured> {
     let grant = "login = 'certificate'\ngrants = [{ partition = 'default', role = 'user' }]";
     let (mut rows, mut all) = (Vec::new(), String::new());
     for (kind, table, content, count) in [
@@ -74,11 +74,11 @@ pub fn fill(commands: &CommandLine, count: usize) -> Fallible<Vec<Measured>> {
         let file =
             String::from_iter((0..count).map(|it| format!("[{table}.{kind}-{count}-{it}]\n{content}\n")));
         let took =
-            time(commands, "apply - --out clients", file.as_bytes(), (&format!("create {kind} "), count))?;
+            time(commands, "apply - --out clients", file.as_bytes(), (&format!("create {kind} "), count));
         rows.push(row(&format!("apply, new {kind}s"), count.to_string(), took));
         all += &file;
     }
-    let took = time(commands, "apply -", all.as_bytes(), ("there is nothing to change", 1))?;
+    let took = time(commands, "apply -", all.as_bytes(), ("there is nothing to change", 1));
     rows.push(row("apply all three again", format!("group of {count}"), took));
     let names = Vec::from_iter((0..count * VALUES_EACH).map(|it| format!("of-{count}/{it}")));
     let took = time(
@@ -86,16 +86,16 @@ pub fn fill(commands: &CommandLine, count: usize) -> Fallible<Vec<Measured>> {
         "value import -",
         &puts(&names, &unique(100)),
         (&format!("{} values", names.len()), 1),
-    )?;
+    );
     rows.push(row("import values", names.len().to_string(), took));
-    Ok(rows)
+    rows
 }
 
 /// The commands whose time could depend on the size of the group.
-pub fn measure(commands: &CommandLine, is_quick: bool, count: usize) -> Fallible<Vec<Measured>> {
+pub fn measure(commands: &CommandLine, is_quick: bool, count: usize) -> Vec<Measured> {
     let (backup, key) = (format!("{count}.backup --recovery-key {RECOVERY_KEY}"), format!("key-{count}-0"));
-    commands.run(&format!("backup create {count}.backup"), b"")?;
-    std::fs::write(commands.home.join("audited"), commands.run("key sign audited", key.as_bytes())?)?;
+    // If this fails, so do the rows that read the file, and the row of the backup says why.
+    let _ = commands.run(&format!("backup create {count}.backup"), b"");
     let (clients, listed) = (count / RINGS_EACH_CLIENT, format!("of-{count}/"));
     let (of_clients, of_keys) =
         (format!("client-{clients}-"), format!("[partitions.default.keys.key-{count}-"));
@@ -117,18 +117,19 @@ pub fn measure(commands: &CommandLine, is_quick: bool, count: usize) -> Fallible
         ("export the audit log", "audit export --all".into(), ("\"action\":\"member start\"", MEMBERS)),
         ("find a signature in it", "--json audit find audited --key audited".into(), ("\"made\"", 1)),
         ("verify a backup", format!("--json backup verify {backup}"), ("\"group\"", 1)),
-        ("rotate the SMK", "--json smk rotate --wait".into(), ("\"rotating\": false", 1)),
+        ("rotate the SMK", "--json smk rotate --wait --timeout 3m".into(), ("\"rotating\": false", 1)),
     ] {
         let once = || time(commands, &line.replace('*', &unique(0)), b"", expected);
-        rows.push(row(name, size.clone(), median_time(is_quick, once)?));
+        rows.push(row(name, size.clone(), median_time(is_quick, ADDING_CALLS_MAX, once)));
     }
-    rows.push(row(
-        "restore a key",
-        size.clone(),
-        median_time(is_quick, || restore_key(commands, &backup, &key))?,
-    ));
-    rows.push(row("restore the group", size, median_time(is_quick, || restore_group(commands, count))?));
-    Ok(rows)
+    let restores: [(&str, &dyn Fn() -> Fallible<Duration>); 2] = [
+        ("restore a key from a backup", &|| restore_key(commands, &backup, &key)),
+        ("restore the group", &|| restore_group(commands, count)),
+    ];
+    for (name, once) in restores {
+        rows.push(row(name, size.clone(), median_time(is_quick, ADDING_CALLS_MAX, once)));
+    }
+    rows
 }
 
 fn restore_key(commands: &CommandLine, backup: &str, label: &str) -> Fallible<Duration> {
@@ -148,5 +149,7 @@ fn restore_group(commands: &CommandLine, count: usize) -> Fallible<Duration> {
     let line = format!(
         "backup restore backup --recovery-key {RECOVERY_KEY} --create-token --token-so-pin-file {SO_PIN}"
     );
-    time(&CommandLine::new(&home), &line, b"", ("the only one of epoch", 1))
+    let took = time(&CommandLine::new(&home), &line, b"", ("the only one of epoch", 1))?;
+    std::fs::remove_dir_all(home)?;
+    Ok(took)
 }

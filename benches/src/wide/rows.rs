@@ -18,6 +18,9 @@ pub const WRAP_EXAMPLE: [&str; 3] = [
 ];
 /// The values of a group, for each of its key rings.
 pub const VALUES_EACH: usize = 5;
+const CALLS_MAX: usize = 200;
+/// The same for calls that leave something in the group. With more, a small group would not be small.
+pub const ADDING_CALLS_MAX: usize = 9;
 
 /// Its number is one of bytes, unless a comment says otherwise.
 #[derive(Clone, Copy)]
@@ -103,6 +106,13 @@ impl Row {
         name.into()
     }
 
+    fn calls_max(self) -> usize {
+        match self {
+            Self::Import | Self::Rotate | Self::Create(_) | Self::Delete => ADDING_CALLS_MAX,
+            _ => CALLS_MAX,
+        }
+    }
+
     /// The size of its input in words.
     pub fn input(self) -> String {
         match self {
@@ -126,12 +136,16 @@ impl Row {
     }
 }
 
-/// The median of the times that `once` returns: at least five, and further ones for 0.2 s. A quick run takes two.
-pub fn median_time(is_quick: bool, mut once: impl FnMut() -> Fallible<Duration>) -> Fallible<Duration> {
-    const CALLS_MAX: usize = 200;
-    let (calls_min, millis) = if is_quick { (2, 0) } else { (5, 200) };
-    let (end, mut times) = (Clock.now() + Duration::from_millis(millis), Vec::new());
-    while times.len() < calls_min || times.len() < CALLS_MAX && Clock.now() < end {
+/// The median of the times that `once` returns. It is repeated for 0.2 s, and for up to 3 s until there are five.
+pub fn median_time(
+    is_quick: bool,
+    calls_max: usize,
+    mut once: impl FnMut() -> Fallible<Duration>,
+) -> Fallible<Duration> {
+    let (calls_min, millis) = if is_quick { (2, [0, 300]) } else { (5, [200, 3_000]) };
+    let [end, latest_end] = millis.map(|millis| Clock.now() + Duration::from_millis(millis));
+    let mut times = vec![once()?];
+    while times.len() < calls_max && Clock.now() < (if times.len() < calls_min { latest_end } else { end }) {
         times.push(once()?);
     }
     times.sort();
@@ -154,6 +168,8 @@ pub struct Meter<'a> {
     interface: &'a mut dyn Interface,
     commands: &'a CommandLine,
     is_quick: bool,
+    /// The name of the value that it overwrites. One that HTTP has written would keep its versions by other rules.
+    value: String,
     took: Duration,
     /// The answer of the repetition before.
     previous: Option<Answer>,
@@ -161,11 +177,11 @@ pub struct Meter<'a> {
 
 impl<'a> Meter<'a> {
     pub fn new(interface: &'a mut dyn Interface, commands: &'a CommandLine, is_quick: bool) -> Self {
-        Self { interface, commands, is_quick, took: Duration::ZERO, previous: None }
+        Self { interface, commands, is_quick, value: unique(0), took: Duration::ZERO, previous: None }
     }
 
     pub fn measure(mut self, row: Row) -> Fallible<Duration> {
-        median_time(self.is_quick, || self.use_key(row).map(|()| self.took))
+        median_time(self.is_quick, row.calls_max(), || self.use_key(row).map(|()| self.took))
     }
 
     fn call(&mut self, call: Call<'_>) -> Fallible<Answer> {
@@ -242,9 +258,16 @@ impl<'a> Meter<'a> {
                 check(self.timed(Call::Find(aes, aes.label()))?.number()? == 1, "the key is not found")
             }
             Row::List(count) => {
-                let before = self.call(Call::List)?.number()?;
-                self.call(Call::Create(aes, label))?;
-                check(before > count && self.timed(Call::List)?.number()? == before + 1, "keys are missing")
+                let expected = match self.previous.take() {
+                    Some(listed) => listed.number()?,
+                    None => {
+                        let before = self.call(Call::List)?.number()?;
+                        self.call(Call::Create(aes, label)).map(|_| before + 1)?
+                    }
+                };
+                let listed = self.timed(Call::List)?.number()?;
+                self.previous = Some(Answer::Number(listed));
+                check(listed > count && listed == expected, "keys are missing")
             }
             Row::Delete => {
                 self.call(Call::Create(aes, label))?;
@@ -268,11 +291,12 @@ impl<'a> Meter<'a> {
     }
 
     fn use_values(&mut self, row: Row) -> Fallible<()> {
+        let value = self.value.clone();
         let (name, content) = match row {
             Row::Put(bytes) | Row::Get(bytes) => {
                 let content = unique(bytes);
-                self.timed(Call::Put("value", &content))?;
-                ("value", content)
+                self.timed(Call::Put(&value, &content))?;
+                (value.as_str(), content)
             }
             Row::Transact(puts) => {
                 let (names, content) =
