@@ -3,7 +3,7 @@
 Usage: python3 locks.py PID [PEER]. A call reaches from one sendto to the next. The process PEER, whose calls would time
 out, is stopped meanwhile. Prints the cells of a row, and each shared word to standard error. It needs x86-64.
 """
-import collections, contextlib, ctypes, functools, os, signal, struct, subprocess, sys, time
+import collections, contextlib, ctypes, functools, os, re, signal, struct, subprocess, sys, time
 
 SINGLESTEP, GETREGS, DETACH, SYSCALL, SEIZE, INTERRUPT, ALL_THREADS = 9, 12, 17, 24, 0x4206, 0x4207, 0x40000000
 # Positions in user_regs_struct. NUMBERED is in the order in which instructions number the registers.
@@ -91,12 +91,18 @@ def trace(thread):
             return count, words
 
 
-def place(rip):
-    """The innermost function at an address that is not one of a lock."""
-    path = next(name for addresses, name in maps if rip in addresses)
-    start = next(addresses.start for addresses, name in maps if name == path)
-    names = subprocess.check_output(["addr2line", "-Cfie", path, hex(rip - start)], text=True).splitlines()[::2]
-    return next((name for name in names if "keyraft" in name or "kryoptic" in name), names[-1])
+def places(rips):
+    """For each address, the innermost function that is not one of a lock. addr2line is slow, so it reads a file once."""
+    files, found = collections.defaultdict(list), {}
+    for rip in rips:
+        files[next(name for addresses, name in maps if rip in addresses)].append(rip)
+    for path, inside in files.items():
+        start = next(addresses.start for addresses, name in maps if name == path)
+        text = subprocess.check_output(["addr2line", "-aCfie", path, *(hex(rip - start) for rip in inside)], text=True)
+        for rip, frames in zip(inside, re.split(r"(?m)^0x[0-9a-f]+\n", text)[1:]):
+            names = frames.splitlines()[::2]
+            found[rip] = next((name for name in names if "keyraft" in name or "kryoptic" in name), names[-1])
+    return found
 
 
 def thread_times():
@@ -142,8 +148,9 @@ words = {at: word for at, word in words.items() if at in others and abs(word[4] 
 shared, lines = sorted(words.values(), key=lambda word: -word[2]), collections.Counter()
 for address, word in words.items():
     lines[address // CACHE_LINE_BYTES] += word[0]
+place = places(word[3] for word in shared)
 for atomics, acquisitions, instructions, rip, _ in shared:
-    print(f"{atomics:4} atomic, {acquisitions} exclusive, {instructions:6} held: {place(rip)}", file=sys.stderr)
+    print(f"{atomics:4} atomic, {acquisitions} exclusive, {instructions:6} held: {place[rip]}", file=sys.stderr)
 atomics, acquisitions, instructions = (sum(word[at] for word in shared) for at in range(3))
 other_time = max((times[thread] for thread in times.keys() - {first, second}), default=0)
 lock_share, thread_share = shared[0][2] / count, other_time / sum(times.values())

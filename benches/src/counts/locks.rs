@@ -3,7 +3,7 @@
 //! of the embedded token, of OpenSSL and of the allocators.
 
 use crate::application::{Application, Call, Length, Side};
-use crate::members::{Group, STEP_LIMIT};
+use crate::members::Group;
 use crate::table::{self, print_progress};
 use crate::{Fallible, Options, openbao};
 use std::process::Stdio;
@@ -14,6 +14,8 @@ use tokio::process::Command;
 const WARM_UP_CALLS: usize = 3_000;
 /// The threads of a round connect within this time.
 const START_TIME: Duration = Duration::from_millis(500);
+/// How long a row may take. The script would wait for ever for a thread that makes no further call.
+const ROW_LIMIT: Duration = Duration::from_secs(150);
 const COLUMNS: [&str; 10] = [
     "call",
     "where",
@@ -27,7 +29,7 @@ const COLUMNS: [&str; 10] = [
     "Amdahl's bound for 16 cores",
 ];
 
-/// Prints the table.
+/// Prints the table of the rows that could be counted, and then fails if there are others.
 pub async fn run(options: &Options) -> Fallible<()> {
     if !cfg!(target_arch = "x86_64") {
         println!("\n**The locks were not counted,** because that needs x86-64.");
@@ -41,26 +43,35 @@ pub async fn run(options: &Options) -> Fallible<()> {
     single.wait_in_sync(0).await?;
     let side = Side::Module(single.add_application().await?);
     for call in [Call::HMAC, Call::GCM, Call::ECDSA] {
-        rows.push(count(call, "member, for the module", &side, single.process_ids().next()).await?);
+        rows.push(count(call, "member, for the module", &side, single.process_ids().next()).await);
     }
     drop(single);
     let group = Group::form(options, "embedded", 3).await?;
-    rows.push(count(Call::HMAC, "module", &Side::Module(group.add_application().await?), None).await?);
+    rows.push(count(Call::HMAC, "module", &Side::Module(group.add_application().await?), None).await);
     drop(group);
     let mut group = Group::empty(options, "embedded")?;
     group.token_keys = vec![super::group::TOKEN_TIMINGS.parse()?; 3];
     let target = openbao::start_with_http_ports(&mut group).await?;
     let (primary, side) = (group.process_ids().nth(target.active), Side::Http(target));
     for call in [Call::GCM, Call::ECDSA] {
-        rows.push(count(call, "member, over HTTP", &side, primary).await?);
+        rows.push(count(call, "member, over HTTP", &side, primary).await);
     }
-    table::print("What two threads share in one call", &COLUMNS, &rows);
-    Ok(())
+    let counted = Vec::from_iter(rows.iter().flatten().cloned());
+    table::print("What two threads share in one call", &COLUMNS, &counted);
+    let failures = Vec::from_iter(rows.into_iter().filter_map(Result::err));
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
 }
 
 /// Counts in a member's process, or else in the application's.
-async fn count(call: Call, place: &str, side: &Side, member: Option<u32>) -> Fallible<Vec<String>> {
+async fn count(call: Call, place: &str, side: &Side, member: Option<u32>) -> Result<Vec<String>, String> {
     print_progress(format!("locks: {} in the {place}", call.name()));
+    let cells = step_through(call, side, member).await;
+    let cells = cells.map_err(|error| format!("{} in the {place}: {error}", call.name()))?;
+    Ok([call.name(), place.into()].into_iter().chain(cells.trim().split('\t').map(String::from)).collect())
+}
+
+/// Returns the script's output.
+async fn step_through(call: Call, side: &Side, member: Option<u32>) -> Fallible<String> {
     let mut application = Application::start(side.clone())?;
     application.run(call, 2, Length::Calls(WARM_UP_CALLS)).await?;
     let mut script = Command::new("python3");
@@ -72,16 +83,17 @@ async fn count(call: Call, place: &str, side: &Side, member: Option<u32>) -> Fal
     };
     let calling = async {
         // Its calls may time out while a thread is stepped through.
-        let _ = application.run(call, 2, Length::Time(STEP_LIMIT)).await;
-        tokio::time::sleep(STEP_LIMIT).await;
+        let _ = application.run(call, 2, Length::Time(ROW_LIMIT)).await;
+        std::future::pending::<()>().await;
     };
     let output = tokio::select! {
         output = counting => output?,
-        () = calling => return Err("the calls have ended before they were counted".into()),
+        _ = tokio::time::timeout(ROW_LIMIT, calling) => {
+            return Err(format!("locks.py has not ended within {ROW_LIMIT:?}").into());
+        }
     };
     if !output.status.success() {
         return Err(format!("locks.py has failed: {}", output.status).into());
     }
-    let cells = String::from_utf8(output.stdout)?;
-    Ok([call.name(), place.into()].into_iter().chain(cells.trim().split('\t').map(String::from)).collect())
+    Ok(String::from_utf8(output.stdout)?)
 }
