@@ -1,7 +1,9 @@
 //! What an interface is asked, and what it answers.
 
 use crate::Fallible;
+use keyraft_launcher::issuer::Issuer;
 use std::path::Path;
+use std::time::Duration;
 
 /// The keys that exist before the first row. Over HTTP, they are key rings with the same names.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -10,20 +12,22 @@ pub enum KeyKind {
     Rsa,
     Ed25519,
     MlDsa,
+    MlKem,
     Hmac,
     Aes,
 }
 
 impl KeyKind {
-    pub const ALL: [Self; 6] = [Self::P256, Self::Rsa, Self::Ed25519, Self::MlDsa, Self::Hmac, Self::Aes];
+    pub const ALL: [Self; 7] =
+        [Self::P256, Self::Rsa, Self::Ed25519, Self::MlDsa, Self::MlKem, Self::Hmac, Self::Aes];
 
     /// Its type on the command line.
     pub fn key_type(self) -> &'static str {
-        ["ec:p256", "rsa:2048", "ed25519", "ml-dsa:65", "secret:32", "aes:256"][self as usize]
+        ["ec:p256", "rsa:2048", "ed25519", "ml-dsa:65", "ml-kem:768", "secret:32", "aes:256"][self as usize]
     }
 
     pub fn label(self) -> &'static str {
-        ["P-256", "RSA-2048", "Ed25519", "ML-DSA-65", "HMAC", "AES-256"][self as usize]
+        ["P-256", "RSA-2048", "Ed25519", "ML-DSA-65", "ML-KEM-768", "HMAC", "AES-256"][self as usize]
     }
 
     pub fn is_pair(self) -> bool {
@@ -36,10 +40,20 @@ pub const WRAPPING_KEY: &str = "wrapping";
 pub const WRAPPED_KEY: &str = "wrapped";
 /// The key ring that is rotated. KMIP replaces a key with this label instead.
 pub const ROTATED: &str = "rotated";
+/// The client of both ports.
+pub const PORT_CLIENT: &str = "ports";
+/// It signs the JWT of that client.
+pub const ISSUER: Issuer = Issuer(1);
+/// The length of a shared secret, and of a data key.
+pub const SECRET_BYTES: usize = 32;
+/// The lifetime of a value that expires. It outlasts the run, because deletions would disturb later rows.
+pub const VALUE_LIFE: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy)]
 pub enum Call<'a> {
     Random(usize),
+    /// With SHA-256.
+    Hash(&'a [u8]),
     Sign(KeyKind, &'a [u8]),
     /// The data and its signature. Answers 1 if that is valid, and otherwise 0.
     Verify(KeyKind, &'a [u8], &'a [u8]),
@@ -49,8 +63,19 @@ pub enum Call<'a> {
     /// The same with the key ring of that name.
     RingEncrypt(&'a [u8]),
     RingDecrypt(&'a [u8]),
+    Rewrap(&'a [u8]),
+    /// Answers a key of [`SECRET_BYTES`], followed by its ciphertext for [`Call::RingDecrypt`].
+    DataKey,
+    /// Like [`Call::Sign`] and [`Call::Verify`], with the P-256 key ring.
+    RingSign(&'a [u8]),
+    RingVerify(&'a [u8], &'a [u8]),
+    /// Answers a secret of [`SECRET_BYTES`], followed by its ciphertext.
+    Encapsulate,
+    Decapsulate(&'a [u8]),
     /// [`WRAPPED_KEY`] under [`WRAPPING_KEY`], by RFC 3394.
     Wrap,
+    /// The label of the new key, and the answer to [`Call::Wrap`].
+    Unwrap(&'a str, &'a [u8]),
     /// ECDH of the P-256 key with itself.
     Derive,
     /// A P-256 pair or an AES key, with its label.
@@ -66,7 +91,14 @@ pub enum Call<'a> {
     /// Answers a number that grows.
     Rotate,
     Put(&'a str, &'a str),
+    /// With the lifetime [`VALUE_LIFE`].
+    PutExpiring(&'a str, &'a str),
+    /// Takes a lease, puts a value under it, and ends it.
+    PutLeased(&'a str, &'a str),
     Get(&'a str),
+    /// Answers the content of version 1.
+    GetFirst(&'a str),
+    DeleteValue(&'a str),
     /// Answers the number of values with this prefix.
     ListValues(&'a str),
     /// Puts one content under all these names.
@@ -77,6 +109,7 @@ pub enum Call<'a> {
     Lock,
     /// Logs in again, on a new connection where the caller controls that.
     LogIn,
+    LogInWithJwt,
     /// Answers the number of members.
     Status,
     Backup(&'a Path),

@@ -1,6 +1,7 @@
 //! The command line. Each call is a process of its own, at the follower's socket.
 
-use super::call::{Answer, Call, Interface, KeyKind, Lacking, ROTATED};
+use super::call::{Answer, Call, Interface, KeyKind, Lacking, ROTATED, VALUE_LIFE};
+use super::http::decoded;
 use crate::members::Process;
 use crate::{Fallible, programs};
 use keyraft_node::encoding::Encoding;
@@ -56,6 +57,13 @@ impl CommandLine {
         Ok(Answer::Number(output[field].as_array().ok_or(format!("the output has no {field}"))?.len()))
     }
 
+    /// `key` is the command with the name of a key or a key ring.
+    fn verify(&self, key: &str, data: &[u8], signature: &[u8]) -> Fallible<Answer> {
+        std::fs::write(self.home.join("signature"), signature)?;
+        let output = self.run_or(&format!("{key} --signature signature"), data, Exit::BadSignature)?;
+        Ok(Answer::Number(output.status.success().into()))
+    }
+
     fn put_watched(&mut self, content: &str) -> Fallible<Vec<u8>> {
         if self.watch.is_none() {
             let mut process = Process(self.command("value watch --name watched --with-data").spawn()?);
@@ -81,19 +89,27 @@ pub fn puts(names: &[String], content: &str) -> Vec<u8> {
 impl Interface for CommandLine {
     fn call(&mut self, call: Call<'_>) -> Fallible<Answer> {
         let (aes, nothing) = (KeyKind::Aes.label(), &b""[..]);
+        let (p256, kem) = (KeyKind::P256.label(), KeyKind::MlKem.label());
         let (line, input) = match call {
             Call::Sign(kind, data) => (format!("key sign {}", kind.label()), data),
             Call::Verify(kind, data, signature) => {
-                std::fs::write(self.home.join("signature"), signature)?;
-                let line = format!("key verify {} --signature signature", kind.label());
-                return Ok(Answer::Number(
-                    self.run_or(&line, data, Exit::BadSignature)?.status.success().into(),
-                ));
+                return self.verify(&format!("key verify {}", kind.label()), data, signature);
             }
+            Call::RingSign(data) => (format!("key-ring sign {p256} --text"), data),
+            Call::RingVerify(data, signature) => {
+                return self.verify(&format!("key-ring verify {p256}"), data, signature);
+            }
+            Call::Encapsulate => {
+                let output = self.json(&format!("key encapsulate {kem}"), Exit::Done)?;
+                let both = [decoded(&output["secret"])?.bytes()?, decoded(&output["ciphertext"])?.bytes()?];
+                return Ok(Answer::Bytes(both.concat()));
+            }
+            Call::Decapsulate(data) => (format!("key decapsulate {kem}"), data),
             Call::Encrypt(data) => (format!("key encrypt {aes}"), data),
             Call::Decrypt(data) => (format!("key decrypt {aes}"), data),
             Call::RingEncrypt(data) => (format!("key-ring encrypt {aes}"), data),
             Call::RingDecrypt(data) => (format!("key-ring decrypt {aes}"), data),
+            Call::Rewrap(data) => (format!("key-ring rewrap {aes}"), data),
             Call::Create(kind, label) => (format!("key create {} --label {label}", kind.key_type()), nothing),
             Call::Import(label, value) => (format!("key import aes:256 --label {label}"), value),
             Call::Find(_, label) => {
@@ -105,6 +121,11 @@ impl Interface for CommandLine {
             Call::Rotate => return self.count(&format!("key-ring rotate {ROTATED}"), "versions"),
             Call::Put(name, content) => (format!("value put {name}"), content.as_bytes()),
             Call::Get(name) => (format!("value get {name}"), nothing),
+            Call::PutExpiring(name, content) => {
+                (format!("value put {name} --expires {}s", VALUE_LIFE.as_secs()), content.as_bytes())
+            }
+            Call::GetFirst(name) => (format!("value get {name} --version 1"), nothing),
+            Call::DeleteValue(name) => (format!("value delete {name}"), nothing),
             Call::ListValues(prefix) => return self.count(&format!("value list {prefix}"), "values"),
             Call::Transact(names, content) => {
                 return self.run("value txn -", &puts(names, content)).map(Answer::Bytes);
@@ -118,7 +139,7 @@ impl Interface for CommandLine {
             Call::Backup(file) => {
                 (format!("backup create {}", file.strip_prefix(&self.home)?.display()), nothing)
             }
-            Call::Random(_) | Call::Wrap | Call::Derive | Call::LogIn => return Err(Lacking.into()),
+            _ => return Err(Lacking.into()),
         };
         self.run(&line, input).map(Answer::Bytes)
     }

@@ -1,7 +1,7 @@
 //! The HTTP port. Its keys are key rings, and its values are KV secrets.
 
 use super::Setup;
-use super::call::{Answer, Call, Interface, KeyKind, Lacking, ROTATED};
+use super::call::{Answer, Call, ISSUER, Interface, KeyKind, Lacking, PORT_CLIENT, ROTATED};
 use crate::Fallible;
 use crate::members::STEP_LIMIT;
 use keyraft_launcher::http::{Connection, client_config, format_request};
@@ -11,8 +11,20 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 pub struct Http {
+    by_certificate: Login,
+    by_jwt: Login,
+    session: Session,
+}
+
+/// A way to log in.
+struct Login {
     tls: Arc<ClientConfig>,
     port: u16,
+    path: &'static str,
+    body: String,
+}
+
+struct Session {
     connection: Connection,
     token: String,
 }
@@ -32,7 +44,7 @@ fn text(value: &Value) -> Fallible<Answer> {
     Ok(Answer::Bytes(value.as_str().ok_or("the answer lacks its result")?.into()))
 }
 
-fn decoded(value: &Value) -> Fallible<Answer> {
+pub fn decoded(value: &Value) -> Fallible<Answer> {
     Ok(Answer::Bytes(Encoding::Base64.decode(&text(value)?.bytes()?, "the result")?))
 }
 
@@ -43,33 +55,60 @@ fn ring_type(kind: KeyKind) -> Fallible<Value> {
         KeyKind::Ed25519 => json!({"type": "ed25519"}),
         KeyKind::Hmac => json!({"type": "hmac", "key_size": 32}),
         KeyKind::Aes => json!({"type": "aes256-gcm96"}),
-        KeyKind::MlDsa => return Err(Lacking.into()),
+        KeyKind::MlDsa | KeyKind::MlKem => return Err(Lacking.into()),
     })
 }
 
 impl Http {
     pub fn open(setup: &Setup) -> Fallible<Self> {
-        let mut http = Self::log_in(port_client(setup)?, setup.http_port)?;
+        let port = setup.http_port;
+        let by_certificate =
+            Login { tls: port_client(setup)?, port, path: "auth/cert/login", body: "{}".into() };
+        let by_jwt = Login {
+            tls: client_config(&setup.port_client.join("authority.pem"), None)?.into(),
+            port,
+            path: "auth/jwt/login",
+            body: json!({"role": PORT_CLIENT, "jwt": ISSUER.jwt("job")}).to_string(),
+        };
+        let mut http = Self { session: Session::open(&by_certificate)?, by_certificate, by_jwt };
         for kind in KeyKind::ALL.into_iter().filter(|kind| ring_type(*kind).is_ok()) {
             http.call(Call::Create(kind, kind.label()))?;
         }
         Ok(http)
     }
 
-    fn log_in(tls: Arc<ClientConfig>, port: u16) -> Fallible<Self> {
-        let connection = Connection::open(tls.clone(), port, STEP_LIMIT)?;
-        let mut http = Self { tls, port, connection, token: String::new() };
-        let login = http.send("POST", "auth/cert/login", "{}")?;
-        http.token = login["auth"]["client_token"].as_str().ok_or("the login has no token")?.into();
-        Ok(http)
+    fn use_secrets(&mut self, call: Call<'_>) -> Fallible<Answer> {
+        let session = &mut self.session;
+        match call {
+            Call::Put(name, content) => session
+                .post(&format!("secret/data/{name}"), &json!({"data": {"text": content}}))
+                .map(|_| Answer::Done),
+            Call::Get(name) => session.read_secret(name),
+            Call::GetFirst(name) => session.read_secret(&format!("{name}?version=1")),
+            Call::DeleteValue(name) => {
+                session.send("DELETE", &format!("secret/metadata/{name}"), "").map(|_| Answer::Done)
+            }
+            Call::ListValues(prefix) => session.count(&format!("secret/metadata/{prefix}")),
+            _ => Err(Lacking.into()),
+        }
+    }
+}
+
+impl Session {
+    fn open(Login { tls, port, path, body }: &Login) -> Fallible<Self> {
+        let connection = Connection::open(tls.clone(), *port, STEP_LIMIT)?;
+        let mut session = Self { connection, token: String::new() };
+        let login = session.send("POST", path, body)?;
+        session.token = login["auth"]["client_token"].as_str().ok_or("the login has no token")?.into();
+        Ok(session)
     }
 
-    /// Null if there is no result, or no such key.
+    /// Null if there is no result, no such key, or nothing to list.
     fn send(&mut self, method: &str, path: &str, body: &str) -> Fallible<Value> {
         match self.connection.send(&format_request(method, path, &self.token, body))? {
             (200, body) => Ok(serde_json::from_str(body)?),
             (204, _) => Ok(Value::Null),
-            (404, _) if method == "GET" => Ok(Value::Null),
+            (404, _) if matches!(method, "GET" | "LIST") => Ok(Value::Null),
             (status, body) => Err(format!("{path} was answered with status {status}: {body}").into()),
         }
     }
@@ -77,6 +116,10 @@ impl Http {
     /// Returns the `data` of the answer.
     fn post(&mut self, path: &str, body: &Value) -> Fallible<Value> {
         Ok(self.send("POST", path, &body.to_string())?.get_mut("data").map(Value::take).unwrap_or_default())
+    }
+
+    fn read_secret(&mut self, path: &str) -> Fallible<Answer> {
+        text(&self.send("GET", &format!("secret/data/{path}"), "")?["data"]["data"]["text"])
     }
 
     fn count(&mut self, path: &str) -> Fallible<Answer> {
@@ -91,15 +134,15 @@ fn signing(kind: KeyKind) -> Fallible<(&'static str, &'static str)> {
 
 impl Interface for Http {
     fn call(&mut self, call: Call<'_>) -> Fallible<Answer> {
-        let aes = KeyKind::Aes.label();
+        let (aes, session) = (KeyKind::Aes.label(), &mut self.session);
         match call {
             Call::Random(bytes) => {
-                decoded(&self.post("transit/random", &json!({"bytes": bytes}))?["random_bytes"])
+                decoded(&session.post("transit/random", &json!({"bytes": bytes}))?["random_bytes"])
             }
             Call::Sign(kind, data) => {
                 let (route, field) = signing(kind)?;
                 text(
-                    &self.post(
+                    &session.post(
                         &format!("transit/{route}/{}", kind.label()),
                         &json!({"input": base64(data)?}),
                     )?[field],
@@ -108,46 +151,57 @@ impl Interface for Http {
             Call::Verify(kind, data, signature) => {
                 let mut body = json!({"input": base64(data)?});
                 body[signing(kind)?.1] = str::from_utf8(signature)?.into();
-                let valid = self.post(&format!("transit/verify/{}", kind.label()), &body)?["valid"].as_bool();
+                let valid =
+                    session.post(&format!("transit/verify/{}", kind.label()), &body)?["valid"].as_bool();
                 Ok(Answer::Number(valid.ok_or("the answer lacks its result")?.into()))
             }
             Call::Encrypt(data) | Call::RingEncrypt(data) => text(
-                &self.post(&format!("transit/encrypt/{aes}"), &json!({"plaintext": base64(data)?}))?["ciphertext"],
+                &session.post(&format!("transit/encrypt/{aes}"), &json!({"plaintext": base64(data)?}))?["ciphertext"],
             ),
             Call::Decrypt(data) | Call::RingDecrypt(data) => {
                 let body = json!({"ciphertext": str::from_utf8(data)?});
-                decoded(&self.post(&format!("transit/decrypt/{aes}"), &body)?["plaintext"])
+                decoded(&session.post(&format!("transit/decrypt/{aes}"), &body)?["plaintext"])
+            }
+            Call::Rewrap(data) => {
+                let body = json!({"ciphertext": str::from_utf8(data)?});
+                text(&session.post(&format!("transit/rewrap/{aes}"), &body)?["ciphertext"])
+            }
+            Call::DataKey => {
+                let key = session.post(&format!("transit/datakey/plaintext/{aes}"), &json!({}))?;
+                Ok(Answer::Bytes(
+                    [decoded(&key["plaintext"])?.bytes()?, text(&key["ciphertext"])?.bytes()?].concat(),
+                ))
+            }
+            Call::RingSign(data) => self.call(Call::Sign(KeyKind::P256, data)),
+            Call::RingVerify(data, signature) => self.call(Call::Verify(KeyKind::P256, data, signature)),
+            Call::Hash(data) => {
+                let body = json!({"input": base64(data)?, "format": "base64"});
+                decoded(&session.post("transit/hash", &body)?["sum"])
             }
             Call::Create(kind, name) => {
-                self.post(&format!("transit/keys/{name}"), &ring_type(kind)?).map(|_| Answer::Done)
+                session.post(&format!("transit/keys/{name}"), &ring_type(kind)?).map(|_| Answer::Done)
             }
             Call::Find(_, name) => {
-                let found = self.send("GET", &format!("transit/keys/{name}"), "")?;
+                let found = session.send("GET", &format!("transit/keys/{name}"), "")?;
                 Ok(Answer::Number((found["data"]["name"] == name).into()))
             }
-            Call::List => self.count("transit/keys"),
+            Call::List => session.count("transit/keys"),
             Call::Delete(name) => {
-                self.post(&format!("transit/keys/{name}/config"), &json!({"deletion_allowed": true}))?;
-                self.send("DELETE", &format!("transit/keys/{name}"), "").map(|_| Answer::Done)
+                session.post(&format!("transit/keys/{name}/config"), &json!({"deletion_allowed": true}))?;
+                session.send("DELETE", &format!("transit/keys/{name}"), "").map(|_| Answer::Done)
             }
             Call::Rotate => {
                 let version =
-                    self.post(&format!("transit/keys/{ROTATED}/rotate"), &json!({}))?["latest_version"]
+                    session.post(&format!("transit/keys/{ROTATED}/rotate"), &json!({}))?["latest_version"]
                         .as_u64();
                 Ok(Answer::Number(version.ok_or("the answer has no version")?.try_into()?))
             }
-            Call::Put(name, content) => self
-                .post(&format!("secret/data/{name}"), &json!({"data": {"text": content}}))
-                .map(|_| Answer::Done),
-            Call::Get(name) => {
-                text(&self.send("GET", &format!("secret/data/{name}"), "")?["data"]["data"]["text"])
-            }
-            Call::ListValues(prefix) => self.count(&format!("secret/metadata/{prefix}")),
-            Call::LogIn => {
-                *self = Self::log_in(self.tls.clone(), self.port)?;
+            Call::LogIn | Call::LogInWithJwt => {
+                let login = if matches!(call, Call::LogIn) { &self.by_certificate } else { &self.by_jwt };
+                self.session = Session::open(login)?;
                 Ok(Answer::Done)
             }
-            _ => Err(Lacking.into()),
+            _ => self.use_secrets(call),
         }
     }
 }

@@ -31,16 +31,18 @@ enum Operation {
     Mac = 0x23,
     MacVerify = 0x24,
     RngRetrieve = 0x25,
+    Hash = 0x27,
 }
 
 // Object types.
 const SYMMETRIC_KEY: u32 = 2;
 const PUBLIC_KEY: u32 = 3;
 const PRIVATE_KEY: u32 = 4;
-// Algorithms, and modes of block ciphers.
+// Algorithms, hashes, and modes of block ciphers.
 const AES: u32 = 3;
 const ECDSA: u32 = 6;
 const HMAC_SHA256: u32 = 9;
+const SHA256: u32 = 6;
 const GCM: u32 = 9;
 const NIST_KEY_WRAP: u32 = 0xD;
 /// The first value of an enumeration: Raw, Valid, Encrypt, No Encoding, Unspecified, or a Name as a text.
@@ -146,6 +148,16 @@ impl Kmip {
         Ok(Answer::Number(String::from_utf8(bytes(&response, T::UNIQUE_IDENTIFIER)?)?.parse()?))
     }
 
+    /// How a key is wrapped, as the Key Wrapping Specification or the Key Wrapping Data.
+    fn wrapping(&mut self, tag: T) -> Fallible<Item> {
+        let mode = parameters(T::BLOCK_CIPHER_MODE.enumeration(NIST_KEY_WRAP));
+        Ok(tag.structure([
+            T::WRAPPING_METHOD.enumeration(FIRST),
+            T::ENCRYPTION_KEY_INFORMATION.structure([self.id(WRAPPING_KEY, SYMMETRIC_KEY)?, mode]),
+            T::ENCODING_OPTION.enumeration(FIRST),
+        ]))
+    }
+
     fn manage(&mut self, call: Call<'_>) -> Fallible<Answer> {
         // The date has passed, so a new key is active.
         let (symmetric, active) = (T::OBJECT_TYPE.enumeration(SYMMETRIC_KEY), T::ACTIVATION_DATE.date(1));
@@ -160,13 +172,14 @@ impl Kmip {
                 let payload = [common, T::PRIVATE_KEY_ATTRIBUTES.structure([name(label)])];
                 self.send(Operation::CreateKeyPair, payload).map(|_| Answer::Done)
             }
-            Call::Import(label, value) => {
-                let block = [
-                    T::KEY_FORMAT_TYPE.enumeration(FIRST),
-                    T::KEY_VALUE.structure([T::KEY_MATERIAL.bytes(value)]),
-                ];
-                let key = T::SYMMETRIC_KEY
-                    .structure([T::KEY_BLOCK.structure(block.into_iter().chain(algorithm(AES)))]);
+            Call::Import(label, value) | Call::Unwrap(label, value) => {
+                let (value, wrapping) = if matches!(call, Call::Unwrap(..)) {
+                    (T::KEY_VALUE.bytes(value), Some(self.wrapping(T::KEY_WRAPPING_DATA)?))
+                } else {
+                    (T::KEY_VALUE.structure([T::KEY_MATERIAL.bytes(value)]), None)
+                };
+                let block = [T::KEY_FORMAT_TYPE.enumeration(FIRST), value].into_iter().chain(algorithm(AES));
+                let key = T::SYMMETRIC_KEY.structure([T::KEY_BLOCK.structure(block.chain(wrapping))]);
                 self.create(
                     label,
                     Operation::Register,
@@ -238,13 +251,12 @@ impl Interface for Kmip {
             Call::Decrypt(data) => {
                 (Operation::Decrypt, ttlv::decode(data)?.into_iter().chain([gcm]).collect(), T::DATA)
             }
+            Call::Hash(data) => {
+                let hash = parameters(T::HASHING_ALGORITHM.enumeration(SHA256));
+                (Operation::Hash, vec![hash, T::DATA.bytes(data)], T::DATA)
+            }
             Call::Wrap => {
-                let mode = parameters(T::BLOCK_CIPHER_MODE.enumeration(NIST_KEY_WRAP));
-                let specification = T::KEY_WRAPPING_SPECIFICATION.structure([
-                    T::WRAPPING_METHOD.enumeration(FIRST),
-                    T::ENCRYPTION_KEY_INFORMATION.structure([self.id(WRAPPING_KEY, SYMMETRIC_KEY)?, mode]),
-                    T::ENCODING_OPTION.enumeration(FIRST),
-                ]);
+                let specification = self.wrapping(T::KEY_WRAPPING_SPECIFICATION)?;
                 (Operation::Get, vec![self.id(WRAPPED_KEY, SYMMETRIC_KEY)?, specification], T::KEY_VALUE)
             }
             _ => return self.manage(call),

@@ -1,7 +1,9 @@
 //! The library's blocking interface: as an application over TLS, and as an operator at the follower's socket.
 
 use super::Setup;
-use super::call::{Answer, Call, Interface, KeyKind, Lacking, ROTATED, WRAPPED_KEY, WRAPPING_KEY};
+use super::call::{
+    Answer, Call, Interface, KeyKind, Lacking, ROTATED, SECRET_BYTES, VALUE_LIFE, WRAPPED_KEY, WRAPPING_KEY,
+};
 use crate::Fallible;
 use crate::members::PIN;
 use keyraft::blocking::{Group, Key, KeyRing, Watch};
@@ -10,6 +12,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// That of a lock or a lease.
 const LOCK_LIFE: Duration = Duration::from_secs(30);
 
 pub struct Library {
@@ -18,6 +21,7 @@ pub struct Library {
     operator: Group,
     keys: HashMap<String, Key>,
     ring: KeyRing,
+    signing_ring: KeyRing,
     rotated: KeyRing,
     watch: Option<Watch>,
 }
@@ -34,6 +38,7 @@ impl Library {
             operator: Group::connect([setup.home.join("sock")])?,
             keys: HashMap::new(),
             ring: group.key_ring(KeyKind::Aes.label(), KeySpec::aes(256))?,
+            signing_ring: group.find_key_ring(KeyKind::P256.label())?,
             rotated: group.key_ring(ROTATED, KeySpec::aes(256))?,
             watch: None,
             group,
@@ -52,6 +57,20 @@ impl Library {
         Ok(match call {
             Call::Put(name, content) => values.put(name, content).map(|_| Answer::Done)?,
             Call::Get(name) => Answer::Bytes(values.get(name)?.ok_or("the value is missing")?.data().into()),
+            Call::PutExpiring(name, content) => {
+                values.put_expiring(name, content, VALUE_LIFE).map(|_| Answer::Done)?
+            }
+            Call::PutLeased(name, content) => {
+                let lease = values.lease(LOCK_LIFE)?;
+                lease.put(name, content)?;
+                lease.end().map(|()| Answer::Done)?
+            }
+            Call::GetFirst(name) => {
+                Answer::Bytes(values.get_version(name, 1)?.ok_or("the version is missing")?.data().into())
+            }
+            Call::DeleteValue(name) => {
+                values.delete(name)?.map(|_| Answer::Done).ok_or("the value is missing")?
+            }
             Call::ListValues(prefix) => Answer::Number(values.names(prefix)?.len()),
             Call::Transact(names, content) => names
                 .iter()
@@ -75,7 +94,7 @@ impl Library {
 
 impl Interface for Library {
     fn call(&mut self, call: Call<'_>) -> Fallible<Answer> {
-        let aes = KeyKind::Aes.label();
+        let (aes, kem) = (KeyKind::Aes.label(), KeyKind::MlKem.label());
         Ok(match call {
             Call::Sign(kind, data) => Answer::Bytes(self.key(kind.label())?.sign(data)?),
             Call::Verify(kind, data, signature) => match self.key(kind.label())?.verify(data, signature) {
@@ -86,13 +105,31 @@ impl Interface for Library {
             Call::Decrypt(data) => Answer::Bytes(self.key(aes)?.decrypt(data)?.to_vec()),
             Call::RingEncrypt(data) => Answer::Bytes(self.ring.encrypt(data, b"")?),
             Call::RingDecrypt(data) => Answer::Bytes(self.ring.decrypt(data, b"")?.to_vec()),
+            Call::Rewrap(data) => Answer::Bytes(self.ring.rewrap(data, b"")?),
+            Call::DataKey => {
+                let (key, ciphertext) = self.ring.data_key(b"")?;
+                Answer::Bytes([key.to_vec(), ciphertext].concat())
+            }
+            Call::RingSign(data) => Answer::Bytes(self.signing_ring.sign(data)?.into_bytes()),
+            Call::RingVerify(data, signature) => {
+                self.signing_ring.verify(data, signature).map(|()| Answer::Number(1))?
+            }
+            Call::Encapsulate => {
+                let (ciphertext, secret) = self.key(kem)?.encapsulate()?;
+                Answer::Bytes([secret.to_vec(), ciphertext].concat())
+            }
+            Call::Decapsulate(ciphertext) => Answer::Bytes(self.key(kem)?.decapsulate(ciphertext)?.to_vec()),
+            Call::Unwrap(label, wrapped) => {
+                let spec = KeySpec::aes(256).label(label);
+                self.key(WRAPPING_KEY)?.unwrap_key(KeyWrap::AesKw, wrapped, spec).map(|_| Answer::Done)?
+            }
             Call::Wrap => {
                 Answer::Bytes(self.key(WRAPPING_KEY)?.wrap_key(KeyWrap::AesKw, &self.key(WRAPPED_KEY)?)?)
             }
             Call::Derive => {
                 let key = self.key(KeyKind::P256.label())?;
                 let with_itself = Derivation::ecdh(key.public_key().ok_or("the key is no pair")?);
-                Answer::Bytes(key.derive_secret(with_itself, 32)?.to_vec())
+                Answer::Bytes(key.derive_secret(with_itself, SECRET_BYTES)?.to_vec())
             }
             Call::Create(kind, label) => {
                 let spec = if kind.is_pair() { KeySpec::ec_p256() } else { KeySpec::aes(256) };

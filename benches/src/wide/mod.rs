@@ -15,7 +15,7 @@ mod rows; // the rows that interfaces share
 use crate::members::Group;
 use crate::table::{self, print_progress};
 use crate::{Fallible, Options};
-use call::{Call, Interface, Lacking};
+use call::{Call, Interface, Lacking, PORT_CLIENT};
 use command::CommandLine;
 use keyraft_launcher::free_port;
 use rows::{Meter, Row};
@@ -59,7 +59,7 @@ pub async fn run(options: &Options) -> Fallible<()> {
         http_port: group.http_ports[follower],
         kmip_port: group.kmip_ports[follower],
         application: group.add_application().await?,
-        port_client: group.home(follower).join("ports"),
+        port_client: group.home(follower).join(PORT_CLIENT),
     };
     let status = tokio::process::Command::new(keyraft_node::process::own_path()?)
         .env(SETUP, serde_json::to_string(&setup)?)

@@ -68,7 +68,11 @@ impl Module {
             A::Sensitive(false),
             A::Extractable(true),
         ];
-        let secret = self.session.derive_key(&mechanism, private, &template)?;
+        self.take_value(self.session.derive_key(&mechanism, private, &template)?)
+    }
+
+    /// Reads a session key, and destroys it.
+    fn take_value(&self, secret: ObjectHandle) -> Fallible<Vec<u8>> {
         let value = self.read(secret, AttributeType::Value);
         self.session.destroy_object(secret)?;
         value
@@ -99,7 +103,7 @@ fn signing(kind: KeyKind) -> Mechanism<'static> {
         KeyKind::Rsa => Mechanism::Sha256RsaPkcs,
         KeyKind::Ed25519 => Mechanism::Eddsa(EddsaParams::new(EddsaSignatureScheme::Pure)),
         KeyKind::MlDsa => Mechanism::MlDsa(SignAdditionalContext::new(HedgeType::Preferred, None)),
-        KeyKind::Hmac | KeyKind::Aes => Mechanism::Sha256Hmac,
+        KeyKind::Hmac | KeyKind::Aes | KeyKind::MlKem => Mechanism::Sha256Hmac,
     }
 }
 
@@ -109,7 +113,7 @@ fn gcm(iv: &mut [u8]) -> Fallible<Mechanism<'_>> {
 
 impl Interface for Module {
     fn call(&mut self, call: Call<'_>) -> Fallible<Answer> {
-        let aes = KeyKind::Aes;
+        let (aes, kem) = (KeyKind::Aes, KeyKind::MlKem);
         Ok(match call {
             Call::Random(bytes) => Answer::Bytes(self.session.generate_random_vec(bytes.try_into()?)?),
             Call::Sign(kind, data) => {
@@ -140,6 +144,24 @@ impl Interface for Module {
                     (self.handle(aes, WRAPPING_KEY, false)?, self.handle(aes, WRAPPED_KEY, false)?);
                 Answer::Bytes(self.session.wrap_key(&Mechanism::AesKeyWrap, wrapping, key)?)
             }
+            Call::Unwrap(label, wrapped) => {
+                let wrapping = self.handle(aes, WRAPPING_KEY, false)?;
+                let (class, key_type) = (A::Class(ObjectClass::SECRET_KEY), A::KeyType(KeyType::AES));
+                let template = [class, key_type, A::Token(true), A::Label(label.into())];
+                self.session.unwrap_key(&Mechanism::AesKeyWrap, wrapping, wrapped, &template)?;
+                Answer::Done
+            }
+            Call::Encapsulate => {
+                let key = self.handle(kem, kem.label(), true)?;
+                let (ciphertext, secret) = self.session.encapsulate_key(&Mechanism::MlKem, key, &[])?;
+                Answer::Bytes([self.take_value(secret)?, ciphertext].concat())
+            }
+            Call::Decapsulate(ciphertext) => {
+                let key = self.handle(kem, kem.label(), false)?;
+                let secret = self.session.decapsulate_key(&Mechanism::MlKem, key, &[], ciphertext)?;
+                Answer::Bytes(self.take_value(secret)?)
+            }
+            Call::Hash(data) => Answer::Bytes(self.session.digest(&Mechanism::Sha256, data)?),
             Call::Derive => Answer::Bytes(self.derive()?),
             Call::Create(kind, label) => self.create(kind, label, None)?,
             Call::Import(label, value) => self.create(aes, label, Some(value))?,

@@ -1,6 +1,6 @@
 //! The rows that only commands have. Some of them give the group its size.
 
-use super::call::{KeyKind, ROTATED, WRAPPED_KEY, WRAPPING_KEY};
+use super::call::{ISSUER, KeyKind, PORT_CLIENT, ROTATED, WRAPPED_KEY, WRAPPING_KEY};
 use super::command::{CommandLine, puts};
 use super::rows::{ADDING_CALLS_MAX, VALUES_EACH, WRAP_EXAMPLE, check, median_time, unique};
 use super::{MEMBERS, Measured, to_cell};
@@ -8,6 +8,7 @@ use crate::Fallible;
 use crate::members::PIN;
 use crate::table::print_progress;
 use keyraft_core::clock::Clock;
+use keyraft_launcher::issuer::BINDING;
 use keyraft_launcher::{MemberFiles, TokenLibrary, free_port};
 use std::time::Duration;
 
@@ -25,11 +26,12 @@ pub fn prepare(commands: &CommandLine) -> Fallible<()> {
     let others = [
         format!("key create aes:256 --label {ROTATED}"),
         "key create ec:p256 --label audited --protect".into(),
-        "client add ports --kmip --partition default --keys protected --out ports".into(),
+        format!("client add {PORT_CLIENT} --kmip --partition default --keys protected --out {PORT_CLIENT}"),
     ];
     for line in keys.iter().chain(&others) {
         commands.run(line, b"")?;
     }
+    commands.run(&format!("client bind-jwt {PORT_CLIENT} {BINDING} --keys -"), ISSUER.jwks().as_bytes())?;
     for (label, value) in [WRAPPING_KEY, WRAPPED_KEY].into_iter().zip(WRAP_EXAMPLE) {
         let flag = if label == WRAPPED_KEY { " --extractable" } else { "" };
         commands
@@ -100,6 +102,9 @@ pub fn measure(commands: &CommandLine, is_quick: bool, count: usize) -> Vec<Meas
     let (of_clients, of_keys) =
         (format!("client-{clients}-"), format!("[partitions.default.keys.key-{count}-"));
     let (mut rows, size) = (Vec::new(), format!("group of {count}"));
+    let mut add_row = |name: &str, once: &dyn Fn() -> Fallible<Duration>| {
+        rows.push(row(name, size.clone(), median_time(is_quick, ADDING_CALLS_MAX, once)));
+    };
     // A `*` stands for a new name.
     for (name, line, expected) in [
         (
@@ -108,28 +113,33 @@ pub fn measure(commands: &CommandLine, is_quick: bool, count: usize) -> Vec<Meas
             ("BEGIN CERTIFICATE REQUEST", 1),
         ),
         ("add a client", "client add * --out clients/*".into(), ("was added", 1)),
+        ("issue an access token", format!("--json client token {PORT_CLIENT}"), ("\"accessor\"", 1)),
+        ("create a partition", "partition create *".into(), ("was created", 1)),
+        ("print a JWKS", "key-ring jwks P-256".into(), ("\"kid\"", 1)),
         ("list clients", "client list".into(), (&*of_clients, clients)),
         ("list key rings", "key-ring list".into(), (&*format!("key-ring-{count}-"), count)),
         ("export values", format!("value export {listed}"), (&*listed, count * VALUES_EACH)),
         ("export the group", "export".into(), (&*of_keys, count)),
+        ("coverage", "--json coverage".into(), (&*format!("\"key-{count}-"), 2 * count)),
         ("check", "--json check".into(), ("\"findings\": []", 1)),
         ("deep check", "--json check --deep".into(), ("\"findings\": []", 1)),
         ("export the audit log", "audit export --all".into(), ("\"action\":\"member start\"", MEMBERS)),
+        ("verify the audit log", "--json audit verify --all".into(), ("\"members\"", 1)),
         ("find a signature in it", "--json audit find audited --key audited".into(), ("\"made\"", 1)),
         ("verify a backup", format!("--json backup verify {backup}"), ("\"group\"", 1)),
         ("rotate the SMK", "--json smk rotate --wait --timeout 3m".into(), ("\"rotating\": false", 1)),
     ] {
-        let once = || time(commands, &line.replace('*', &unique(0)), b"", expected);
-        rows.push(row(name, size.clone(), median_time(is_quick, ADDING_CALLS_MAX, once)));
+        add_row(name, &|| time(commands, &line.replace('*', &unique(0)), b"", expected));
     }
-    let restores: [(&str, &dyn Fn() -> Fallible<Duration>); 2] = [
-        ("restore a key from a backup", &|| restore_key(commands, &backup, &key)),
-        ("restore the group", &|| restore_group(commands, count)),
-    ];
-    for (name, once) in restores {
-        rows.push(row(name, size.clone(), median_time(is_quick, ADDING_CALLS_MAX, once)));
-    }
+    add_row("restore a deleted key", &|| undelete_key(commands, &key));
+    add_row("restore a key from a backup", &|| restore_key(commands, &backup, &key));
+    add_row("restore the group", &|| restore_group(commands, count));
     rows
+}
+
+fn undelete_key(commands: &CommandLine, label: &str) -> Fallible<Duration> {
+    commands.run(&format!("key delete {label}"), b"")?;
+    time(commands, &format!("key restore {label}"), b"", (label, 2))
 }
 
 fn restore_key(commands: &CommandLine, backup: &str, label: &str) -> Fallible<Duration> {

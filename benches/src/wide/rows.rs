@@ -1,9 +1,10 @@
 //! The rows that interfaces share. Each times one call, and checks its answer with further calls that are not timed.
 
 use super::MEMBERS;
-use super::call::{Answer, Call, Interface, KeyKind};
+use super::call::{Answer, Call, Interface, KeyKind, SECRET_BYTES};
 use super::command::CommandLine;
 use crate::Fallible;
+use aws_lc_rs::digest::{SHA256, digest};
 use keyraft_core::clock::Clock;
 use keyraft_node::encoding::hex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,22 +27,34 @@ pub const ADDING_CALLS_MAX: usize = 9;
 #[derive(Clone, Copy)]
 pub enum Row {
     Random(usize),
+    Hash(usize),
     Sign(KeyKind, usize),
     Verify(KeyKind, usize),
     Encrypt(usize),
     Decrypt(usize),
     RingEncrypt(usize),
+    Rewrap(usize),
+    RingSign(usize),
+    DataKey,
+    Encapsulate,
+    Decapsulate,
     Wrap,
+    Unwrap,
     Derive,
     Import,
     Rotate,
     Put(usize),
     Get(usize),
+    GetEarlier,
+    PutExpiring,
+    DeleteValue,
+    Lease,
     /// With its number of puts.
     Transact(usize),
     Watch,
     Lock,
     LogIn,
+    LogInWithJwt,
     Create(KeyKind),
     Find,
     /// With the group's size.
@@ -61,19 +74,29 @@ pub fn by_input() -> Vec<Row> {
         rows.extend([Row::Sign(kind, 32), Row::Sign(kind, 1000 * KIB), Row::Verify(kind, 32)]);
     }
     rows.extend([KeyKind::Rsa, KeyKind::Ed25519, KeyKind::MlDsa].map(|kind| Row::Sign(kind, 32)));
-    rows.extend(
-        [Row::Encrypt, Row::Decrypt, Row::RingEncrypt].into_iter().flat_map(|row| sizes(row, 1000 * KIB)),
-    );
-    rows.extend([Row::Wrap, Row::Derive, Row::Import, Row::Create(KeyKind::Aes), Row::Rotate]);
+    let on_data = [Row::RingSign, Row::Hash, Row::Encrypt, Row::Decrypt, Row::RingEncrypt, Row::Rewrap];
+    rows.extend(on_data.into_iter().flat_map(|row| sizes(row, 1000 * KIB)));
+    rows.extend([Row::DataKey, Row::Encapsulate, Row::Decapsulate, Row::Wrap, Row::Unwrap, Row::Derive]);
+    rows.extend([Row::Import, Row::Create(KeyKind::Aes), Row::Rotate]);
     rows.extend([Row::Put, Row::Get].into_iter().flat_map(|row| sizes(row, 60 * KIB)));
+    rows.extend([Row::GetEarlier, Row::PutExpiring, Row::DeleteValue, Row::Lease]);
     rows.extend([Row::Transact(2), Row::Transact(128), Row::Watch, Row::Lock]);
     rows
 }
 
 /// The rows whose time could depend on the size of the group.
-pub fn by_group(count: usize) -> [Row; 8] {
-    let (create, values) = (Row::Create(KeyKind::P256), Row::ListValues(count));
-    [Row::LogIn, create, Row::Find, Row::List(count), Row::Delete, values, Row::Status, Row::Backup]
+pub fn by_group(count: usize) -> [Row; 9] {
+    [
+        Row::LogIn,
+        Row::LogInWithJwt,
+        Row::Find,
+        Row::List(count),
+        Row::ListValues(count),
+        Row::Status,
+        Row::Backup,
+        Row::Create(KeyKind::P256),
+        Row::Delete,
+    ]
 }
 
 impl Row {
@@ -86,16 +109,28 @@ impl Row {
             Self::Encrypt(_) => "encrypt, AES-GCM",
             Self::Decrypt(_) => "decrypt, AES-GCM",
             Self::RingEncrypt(_) => "encrypt with a key ring",
+            Self::Rewrap(_) => "rewrap with a key ring",
+            Self::RingSign(_) => "sign with a key ring, P-256",
+            Self::Hash(_) => "hash, SHA-256",
+            Self::DataKey => "create a data key",
+            Self::Encapsulate => "encapsulate, ML-KEM-768",
+            Self::Decapsulate => "decapsulate, ML-KEM-768",
             Self::Wrap => "wrap a key",
+            Self::Unwrap => "unwrap a key",
             Self::Derive => "derive, ECDH",
             Self::Import => "import, AES-256",
             Self::Rotate => "rotate a key",
             Self::Put(_) => "put a value",
             Self::Get(_) => "get a value",
+            Self::GetEarlier => "get an earlier version",
+            Self::PutExpiring => "put a value that expires",
+            Self::DeleteValue => "delete a value",
+            Self::Lease => "lease, put and end",
             Self::Transact(_) => "transaction",
             Self::Watch => "put until a watch has it",
             Self::Lock => "lock and release",
             Self::LogIn => "log in",
+            Self::LogInWithJwt => "log in with a JWT",
             Self::Find => "find a key",
             Self::List(_) => "list keys",
             Self::Delete => "delete a key",
@@ -108,7 +143,8 @@ impl Row {
 
     fn calls_max(self) -> usize {
         match self {
-            Self::Import | Self::Rotate | Self::Create(_) | Self::Delete => ADDING_CALLS_MAX,
+            Self::Import | Self::Unwrap | Self::Rotate | Self::Create(_) | Self::Delete => ADDING_CALLS_MAX,
+            Self::GetEarlier | Self::DeleteValue | Self::Lease => ADDING_CALLS_MAX,
             _ => CALLS_MAX,
         }
     }
@@ -123,6 +159,9 @@ impl Row {
             | Self::Encrypt(bytes)
             | Self::Decrypt(bytes)
             | Self::RingEncrypt(bytes)
+            | Self::Rewrap(bytes)
+            | Self::RingSign(bytes)
+            | Self::Hash(bytes)
             | Self::Put(bytes)
             | Self::Get(bytes) => {
                 if bytes < KIB {
@@ -225,19 +264,56 @@ impl<'a> Meter<'a> {
                     "another plaintext",
                 )
             }
-            Row::RingEncrypt(bytes) => {
+            Row::Hash(bytes) => {
                 let data = unique(bytes).into_bytes();
-                let ciphertext = self.timed(Call::RingEncrypt(&data))?.bytes()?;
-                check(self.call(Call::RingDecrypt(&ciphertext))?.bytes()? == data, "another plaintext")
+                let hash = self.timed(Call::Hash(&data))?.bytes()?;
+                check(hash.as_slice() == digest(&SHA256, &data).as_ref(), "another hash")
+            }
+            Row::Encapsulate | Row::Decapsulate => {
+                let encapsulates = matches!(row, Row::Encapsulate);
+                let both = self.timed_if(encapsulates, Call::Encapsulate)?.bytes()?;
+                let (secret, ciphertext) =
+                    both.split_at_checked(SECRET_BYTES).ok_or("the secret is short")?;
+                let recovered = self.timed_if(!encapsulates, Call::Decapsulate(ciphertext))?.bytes()?;
+                check(recovered == secret, "another secret")
             }
             Row::Wrap => {
                 check(hex(&self.timed(Call::Wrap)?.bytes()?) == WRAP_EXAMPLE[2], "not that of RFC 3394")
             }
             Row::Derive => {
                 let secret = self.timed(Call::Derive)?.bytes()?;
-                check(secret.len() == 32, "another length")?;
+                check(secret.len() == SECRET_BYTES, "another length")?;
                 let previous = self.previous.replace(Answer::Bytes(secret));
                 check(previous.is_none() || previous == self.previous, "another secret than before")
+            }
+            _ => self.use_ring(row),
+        }
+    }
+
+    fn use_ring(&mut self, row: Row) -> Fallible<()> {
+        match row {
+            Row::RingEncrypt(bytes) | Row::Rewrap(bytes) => {
+                let data = unique(bytes).into_bytes();
+                let mut ciphertext = self.timed(Call::RingEncrypt(&data))?.bytes()?;
+                if matches!(row, Row::Rewrap(_)) {
+                    let rewrapped = self.timed(Call::Rewrap(&ciphertext))?.bytes()?;
+                    check(rewrapped != ciphertext, "the same ciphertext")?;
+                    ciphertext = rewrapped;
+                }
+                check(self.call(Call::RingDecrypt(&ciphertext))?.bytes()? == data, "another plaintext")
+            }
+            Row::RingSign(bytes) => {
+                let data = unique(bytes).into_bytes();
+                let signature = self.timed(Call::RingSign(&data))?.bytes()?;
+                check(
+                    self.call(Call::RingVerify(&data, &signature))?.number()? == 1,
+                    "the signature is invalid",
+                )
+            }
+            Row::DataKey => {
+                let both = self.timed(Call::DataKey)?.bytes()?;
+                let (key, ciphertext) = both.split_at_checked(SECRET_BYTES).ok_or("the key is short")?;
+                check(self.call(Call::RingDecrypt(ciphertext))?.bytes()? == key, "another key")
             }
             _ => self.manage(row),
         }
@@ -252,6 +328,11 @@ impl<'a> Meter<'a> {
             }
             Row::Import => {
                 self.timed(Call::Import(label, &[0xA7; 32]))?;
+                check(self.call(Call::Find(aes, label))?.number()? == 1, "the key is not found")
+            }
+            Row::Unwrap => {
+                let wrapped = self.call(Call::Wrap)?.bytes()?;
+                self.timed(Call::Unwrap(label, &wrapped))?;
                 check(self.call(Call::Find(aes, label))?.number()? == 1, "the key is not found")
             }
             Row::Find => {
@@ -275,8 +356,8 @@ impl<'a> Meter<'a> {
                 check(self.call(Call::Find(aes, label))?.number()? == 0, "the key is still found")
             }
             Row::Rotate => self.check_growth(Call::Rotate),
-            Row::LogIn => {
-                self.timed(Call::LogIn)?;
+            Row::LogIn | Row::LogInWithJwt => {
+                self.timed(if matches!(row, Row::LogIn) { Call::LogIn } else { Call::LogInWithJwt })?;
                 check(self.call(Call::Find(aes, aes.label()))?.number()? == 1, "the key is not found")
             }
             Row::Status => check(self.timed(Call::Status)?.number()? == MEMBERS, "members are missing"),
@@ -297,6 +378,33 @@ impl<'a> Meter<'a> {
                 let content = unique(bytes);
                 self.timed(Call::Put(&value, &content))?;
                 (value.as_str(), content)
+            }
+            Row::PutExpiring => {
+                let content = unique(32);
+                self.timed(Call::PutExpiring(&value, &content))?;
+                (value.as_str(), content)
+            }
+            Row::GetEarlier => {
+                let (name, first) = (unique(0), unique(32));
+                self.call(Call::Put(&name, &first))?;
+                self.call(Call::Put(&name, "second"))?;
+                return check(
+                    self.timed(Call::GetFirst(&name))?.bytes()? == first.as_bytes(),
+                    "another content",
+                );
+            }
+            Row::DeleteValue | Row::Lease => {
+                let (prefix, name) = (format!("{value}/"), format!("{value}/{}", unique(0)));
+                if matches!(row, Row::Lease) {
+                    self.timed(Call::PutLeased(&name, "content"))?;
+                } else {
+                    self.call(Call::Put(&name, "content"))?;
+                    self.timed(Call::DeleteValue(&name))?;
+                }
+                return check(
+                    self.call(Call::ListValues(&prefix))?.number()? == 0,
+                    "the value is still listed",
+                );
             }
             Row::Transact(puts) => {
                 let (names, content) =
