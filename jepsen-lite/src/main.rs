@@ -27,6 +27,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use terminal::print_line;
 
+/// As in the program `keyraft`. With glibc's, a simulation spends a tenth of its time on allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Causes faults in a group of keyraft members, and checks the results of its clients. Exit code 3 means that
 /// the run or the check was not possible.
 #[derive(Debug, Parser)]

@@ -14,6 +14,7 @@ use keyraft_core::domain::{DomainId, Envelope, GroupId};
 use keyraft_core::limits::{
     DOMAIN_SECRET_MAX_BYTES, DOMAIN_SECRET_MIN_BYTES, DOMAINS_FILE_MAX_BYTES, DOMAINS_MAX, TEXT_MAX_BYTES,
 };
+use keyraft_core::simulation;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -84,7 +85,9 @@ impl Domain {
     }
 
     pub(super) fn stretch(&self, context: &[u8]) -> Zeroizing<[u8; 32]> {
-        let params = Params::new(STRETCH_MEMORY_KIB, STRETCH_PASSES, 1, Some(32))
+        // As with the hash of a PIN, the cost would only slow a simulation down. A release never simulates.
+        let memory_kib = if simulation::is_on() { Params::MIN_M_COST } else { STRETCH_MEMORY_KIB };
+        let params = Params::new(memory_kib, STRETCH_PASSES, 1, Some(32))
             .expect("the stretching parameters are constants within argon2's bounds");
         let salt = Sha256::new().chain_update(context).chain_update(self.name.as_bytes()).finalize();
         let mut key = Zeroizing::new([0; 32]);
