@@ -206,7 +206,8 @@ impl Stream {
                 });
                 StreamStep::Continue { id: at.id, offset: at.sent as u64, can_replay, action }
             };
-            let bytes = lost_if_temporary(to.send_step_with(self.kind.clone(), step).await)?.output()?.0;
+            let bytes =
+                lost_if_temporary(to.send_step_with(self.kind.clone(), step).await)?.output()?.into_inner();
             output.extend_from_slice(bytes.get(self.returned - at.received..).unwrap_or_default());
             at.sent += next.map_or(0, <[u8]>::len);
             at.received += bytes.len();

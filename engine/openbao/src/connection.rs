@@ -16,6 +16,7 @@ use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Response, StatusCode};
 use keyraft_core::domain::{ApplicationName, PartitionId};
+use keyraft_protocol::SecretBytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -91,8 +92,8 @@ impl Connection {
             _ => Some(self.open_session(route::token(headers)?, namespace).await?),
         };
         let limit = if session.is_some() { BODY_MAX_BYTES } else { ANONYMOUS_BODY_MAX_BYTES };
-        let body = if verb.has_body() { read_body(body, limit).await? } else { Zeroizing::default() };
-        let fields = if verb.has_body() { Fields::of_body(&body)? } else { std::mem::take(&mut query) };
+        let body = if verb.has_body() { read_body(body, limit).await? } else { SecretBytes::default() };
+        let fields = if verb.has_body() { Fields::of_body(&body.0)? } else { std::mem::take(&mut query) };
         let mut request = Request { verb, path, namespace, headers, fields };
         let reply = match (mount, &session) {
             ("auth", _) => crate::auth::answer(&*self.member, &self.sessions, &mut request).boxed().await,
@@ -139,7 +140,7 @@ impl Connection {
     }
 }
 
-async fn read_body(mut body: RequestBody, limit: usize) -> Result<Zeroizing<Vec<u8>>> {
+async fn read_body(mut body: RequestBody, limit: usize) -> Result<SecretBytes> {
     let too_large =
         || Failure::new(StatusCode::PAYLOAD_TOO_LARGE, format_args!("the body has more than {limit} bytes"));
     let announced = usize::try_from(body.size_hint().lower()).ok().filter(|bytes| *bytes <= limit);
@@ -152,5 +153,5 @@ async fn read_body(mut body: RequestBody, limit: usize) -> Result<Zeroizing<Vec<
         }
         bytes.extend_from_slice(data);
     }
-    Ok(bytes)
+    Ok(SecretBytes(bytes))
 }

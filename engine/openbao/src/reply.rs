@@ -5,10 +5,10 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
+use keyraft_protocol::SecretBytes;
 use serde::Serialize;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
-use zeroize::Zeroizing;
 
 /// Holds the answers of most uses of keys.
 const FIRST_CAPACITY_BYTES: usize = 1024;
@@ -24,17 +24,18 @@ pub(crate) struct Reply {
 
 /// Wipes its bytes, also those that it leaves behind when it grows.
 #[derive(Default)]
-struct Buffer(Zeroizing<Vec<u8>>);
+struct Buffer(SecretBytes);
 
 impl Buffer {
     fn push(&mut self, bytes: &[u8]) {
-        let needed = self.0.len() + bytes.len();
-        if needed > self.0.capacity() {
+        let written = &self.0.0;
+        let needed = written.len() + bytes.len();
+        if needed > written.capacity() {
             let mut larger = Vec::with_capacity(FIRST_CAPACITY_BYTES.max(needed + needed / 2));
-            larger.extend_from_slice(&self.0);
-            self.0 = larger.into();
+            larger.extend_from_slice(written);
+            self.0 = SecretBytes(larger.into());
         }
-        self.0.extend_from_slice(bytes);
+        self.0.0.extend_from_slice(bytes);
     }
 
     fn push_json(&mut self, value: &impl Serialize) {

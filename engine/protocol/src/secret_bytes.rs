@@ -1,6 +1,5 @@
 //! Secrets in requests.
 
-use crate::{Answer, SlotAnswer, SlotRequest, StreamAction, StreamStep};
 use keyraft_core::codec;
 pub use keyraft_core::codec::wipe;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -8,7 +7,7 @@ use std::fmt;
 use zeroize::Zeroizing;
 
 /// Secret bytes. Never printed, wiped on drop.
-#[derive(Clone, Serialize, PartialEq, Eq)]
+#[derive(Clone, Default, Serialize, PartialEq, Eq)]
 pub struct SecretBytes(#[serde(with = "codec::bytes")] pub Zeroizing<Vec<u8>>);
 
 /// Reads all bytes at once. A vector that grows byte by byte is slow, and leaves copies that are not wiped.
@@ -24,27 +23,23 @@ impl fmt::Debug for SecretBytes {
     }
 }
 
-impl SlotRequest {
-    /// Calls [`wipe`] for the data of an operation.
-    pub fn wipe_data(&mut self) {
-        if let Self::Use { data, .. }
-        | Self::Stream {
-            step: StreamStep::Continue { action: StreamAction::Update(data), .. }, ..
-        } = self
-        {
-            wipe(&mut data.0);
-        }
+impl SecretBytes {
+    /// Its bytes, without a copy.
+    pub fn into_inner(mut self) -> Zeroizing<Vec<u8>> {
+        std::mem::take(&mut self.0)
     }
 }
 
-impl Answer {
-    /// Calls [`wipe`] for the output of an operation.
-    pub fn wipe_output(&mut self) {
-        if let Self::Slot(reply) = self
-            && let SlotAnswer::Output(output) = &mut reply.answer
-        {
-            wipe(&mut output.0);
-        }
+impl AsRef<[u8]> for SecretBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// For a megabyte, `Zeroizing` alone takes longer than its encryption.
+impl Drop for SecretBytes {
+    fn drop(&mut self) {
+        wipe(&mut self.0);
     }
 }
 

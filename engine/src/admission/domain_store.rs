@@ -136,9 +136,10 @@ impl Admission {
         self.quorum.wait_read_index_with_retry().await?;
         let mut list = store.list();
         let changed = match change {
-            DomainChange::Add { name, secret } => {
-                list.add(Domain::new(name, secret.0).map_err(|e| ApiError::new(FailureKind::BadRequest, e))?)
-            }
+            DomainChange::Add { name, secret } => list.add(
+                Domain::new(name, secret.into_inner())
+                    .map_err(|e| ApiError::new(FailureKind::BadRequest, e))?,
+            ),
             DomainChange::Remove(name) => list.remove(&name),
         };
         changed.map_err(|error| match error {

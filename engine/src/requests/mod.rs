@@ -174,7 +174,6 @@ impl Service {
         let execute = || self.0.objects.try_slot_call_inline(caller, call);
         let result = self.0.audit.try_audited_inline(call, execute)?;
         self.0.operation_log.finish_operation(running, client.into_who(), self.0.cx.me, &result);
-        call.request.wipe_data();
         Some(result)
     }
 }

@@ -244,7 +244,7 @@ pub(crate) fn wrap_key(
     };
     let output =
         session.slot.request_with_keys(CallClass::Heavy, &[&wrapping, &wrapped], request)?.output()?;
-    Ok(Output::fit(output.0, buffer).unwrap_or_else(|(output, _)| output))
+    Ok(Output::fit(output.into_inner(), buffer).unwrap_or_else(|(output, _)| output))
 }
 
 pub(crate) fn destroy_object(session: &Session, handle: u64) -> Result<()> {

@@ -396,7 +396,7 @@ impl KeyedOperation {
         });
         match answer? {
             reply if matches!(reply.body.answer, SlotAnswer::Done) => Ok(Zeroizing::default()),
-            reply => Ok(reply.output()?.0),
+            reply => Ok(reply.output()?.into_inner()),
         }
     }
 

@@ -144,10 +144,7 @@ impl PendingCall {
         matches!(self.request, ClientRequest::Slot(_)) == matches!(answer, Answer::Slot(_))
     }
 
-    pub fn end(mut self, answer: Result<Answer, GroupCallError>) -> GroupCallResult {
-        if let ClientRequest::Slot(call) = &mut self.request {
-            call.request.wipe_data();
-        }
+    pub fn end(self, answer: Result<Answer, GroupCallError>) -> GroupCallResult {
         let answer = answer.map_err(|error| match error {
             GroupCallError::Failed(failure) if self.answer_lost => {
                 GroupCallError::Failed(failure.or_indeterminate(self.in_doubt))

@@ -20,14 +20,9 @@ pub(super) fn encode(id: u64, reply: ResponseFrame<Response>) -> Frame {
 }
 
 /// The same to a blocking stream, without a copy of a long output.
-pub(super) fn send(frames: &mut FrameStream<impl Pipe>, id: u64, mut response: Response) -> io::Result<()> {
+pub(super) fn send(frames: &mut FrameStream<impl Pipe>, id: u64, response: Response) -> io::Result<()> {
     match frames.send(id, &ResponseFrame::Response(&response), limits::FRAME_MAX_BYTES) {
-        Ok(()) => {
-            if let Response::Client(answer) = &mut response {
-                answer.wipe_output();
-            }
-            Ok(())
-        }
+        Ok(()) => Ok(()),
         Err(FrameError::Stream(error)) => Err(error),
         Err(_) => frames.write(&encode(id, ResponseFrame::Response(response))),
     }

@@ -88,7 +88,7 @@ impl Key {
     pub async fn encapsulate(&self, call: &Call) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), Error> {
         let shared =
             call.objects().await?.encapsulate(self.public_object()?, Some(self.data.key_type)).await?;
-        Ok((shared.ciphertext, shared.secret.0))
+        Ok((shared.ciphertext, shared.secret.into_inner()))
     }
 
     /// Recovers the secret that a sender has encapsulated with the public key. A ciphertext that was changed, or is for
@@ -98,7 +98,7 @@ impl Key {
     /// [`Error::Refused`] if the ciphertext has another length, or see [`Error`].
     pub async fn decapsulate(&self, call: &Call, ciphertext: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
         let (object, key_type) = (self.data.object, Some(self.data.key_type));
-        Ok(call.objects().await?.decapsulate(object, key_type, ciphertext).await?.secret.0)
+        Ok(call.objects().await?.decapsulate(object, key_type, ciphertext).await?.secret.into_inner())
     }
 
     async fn encrypt_by(

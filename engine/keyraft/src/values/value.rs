@@ -59,7 +59,7 @@ impl Value {
 
     /// Its content, without a copy.
     pub fn into_data(self) -> Zeroizing<Vec<u8>> {
-        self.data.0
+        self.data.into_inner()
     }
 
     /// 1 for a new value, and one more after each write. None only during an upgrade, if an older member has answered.

@@ -105,7 +105,7 @@ impl KeyOperation {
     pub(super) fn with_member(
         (output, by): (SecretBytes, Option<MemberId>),
     ) -> Result<(Zeroizing<Vec<u8>>, MemberId)> {
-        by.map(|by| (output.0, by)).ok_or_else(|| {
+        by.map(|by| (output.into_inner(), by)).ok_or_else(|| {
             let what = "the answer does not contain the member that executed the operation";
             CommandError::new(Exit::Unexpected, what, "try again")
         })

@@ -261,7 +261,7 @@ async fn decrypt<R: SendRequest>(
     let cipher = cipher.filter(|_| ciphertext.len() >= GCM_OVERHEAD_BYTES);
     let cipher = cipher.ok_or_else(|| RingError::InvalidCiphertext("it is too short".into()))?;
     match cipher.run(client).await {
-        Ok((output, _)) => Ok(output.0),
+        Ok((output, _)) => Ok(output.into_inner()),
         Err(failure) if is_invalid_ciphertext(&failure) => Err(RingError::InvalidCiphertext(failure.message)),
         Err(failure) => Err(failure.into()),
     }

@@ -10,7 +10,9 @@ use keyraft_core::clock::Clock;
 use keyraft_core::events::Event;
 use keyraft_core::limits;
 use keyraft_kmip::{Session, Slot, ttlv};
-use keyraft_protocol::{Answer, ApiError, ApiResult, Channel, ClientRequest, FailureKind, Request, Response};
+use keyraft_protocol::{
+    Answer, ApiError, ApiResult, Channel, ClientRequest, FailureKind, Request, Response, SecretBytes,
+};
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -160,20 +162,17 @@ impl Server {
                 () = slot.evicted() => return Ok(()),
             };
             let Some(_call) = slot.count_call(Duration::ZERO) else { return Ok(()) };
-            let response = timeout(KMIP_REQUEST_MAX, session.answer(&request, Clock.unix())).await?;
+            let response =
+                SecretBytes(timeout(KMIP_REQUEST_MAX, session.answer(&request.0, Clock.unix())).await?);
             let write = async {
-                stream.write_all(&response).await?;
+                stream.write_all(&response.0).await?;
                 stream.flush().await
             };
             timeout(limits::WRITE_MAX, write).await??;
         }
     }
 
-    async fn read_kmip(
-        &self,
-        stream: &mut TlsStream<TcpStream>,
-        origin: &Origin,
-    ) -> io::Result<Zeroizing<Vec<u8>>> {
+    async fn read_kmip(&self, stream: &mut TlsStream<TcpStream>, origin: &Origin) -> io::Result<SecretBytes> {
         let mut header = [0; ttlv::HEADER_BYTES];
         timeout(KMIP_IDLE_MAX, stream.read_exact(&mut header[..1])).await??;
         let rest = async {
@@ -185,7 +184,7 @@ impl Server {
             let mut request = Zeroizing::new(vec![0; length]);
             request[..header.len()].copy_from_slice(&header);
             stream.read_exact(&mut request[header.len()..]).await?;
-            Ok::<_, io::Error>(request)
+            Ok::<_, io::Error>(SecretBytes(request))
         };
         timeout(limits::FRAME_TIME_MAX, rest).await?
     }
