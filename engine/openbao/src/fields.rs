@@ -233,11 +233,14 @@ fn parse_number<T: TryFrom<i64>>(text: &str) -> Option<T> {
 
 /// serde_json has no such limit for the values that it skips.
 fn check_nesting(json: &[u8]) -> Result<()> {
-    let (mut depth, mut is_in_string, mut bytes) = (0usize, false, json.iter());
-    while let Some(byte) = bytes.next() {
+    let (mut depth, mut is_in_string, mut at) = (0usize, false, 0);
+    while let Some(rest @ [byte, ..]) = json.get(at..) {
+        at += 1;
         match (byte, is_in_string) {
             (b'"', _) => is_in_string = !is_in_string,
-            (b'\\', true) => _ = bytes.next(),
+            (b'\\', true) => at += 1,
+            // Most of a large body is one string.
+            (_, true) => at += memchr::memchr2(b'"', b'\\', &rest[1..]).unwrap_or(rest.len()),
             (b'{' | b'[', false) if depth == NESTING_MAX => {
                 let text = format!("the JSON of the body is nested more than {NESTING_MAX} levels deep");
                 return Err(Failure::bad_request(text));
