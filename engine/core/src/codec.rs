@@ -235,7 +235,10 @@ fn decode_bounded<T: DeserializeOwned>(body: &[u8]) -> Result<(T, usize), Decode
 /// Bytes that a decoded value may claim to contain.
 const DECODE_CLAIM_MAX_BYTES: usize = 1024 * 1024 * 1024;
 
-/// For `#[serde(deserialize_with)]` of a map: collects its entries as they are read, so a forged length allocates nothing.
+/// The entries of a map for which room is made in advance. The attributes of a key fit.
+const USUAL_ENTRIES_MAX: usize = 64;
+
+/// For `#[serde(deserialize_with)]` of a map: collects its entries as they are read, so a forged length allocates little.
 /// A `BTreeMap` is built faster this way than by one insertion for each entry.
 pub fn collect_map<'de, K, V, M, D>(deserializer: D) -> Result<M, D::Error>
 where
@@ -256,7 +259,11 @@ where
         }
 
         fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<M, A::Error> {
-            std::iter::from_fn(|| entries.next_entry().transpose()).collect()
+            let mut all = Vec::with_capacity(entries.size_hint().unwrap_or(0).min(USUAL_ENTRIES_MAX));
+            while let Some(entry) = entries.next_entry()? {
+                all.push(entry);
+            }
+            Ok(M::from_iter(all))
         }
     }
 
