@@ -14,6 +14,7 @@ use keyraft_core::limits::SECRET_MAX_BYTES;
 use keyraft_custody::key_value::invalid;
 use keyraft_protocol::{ApiError, ApiResult};
 use keyraft_state::State;
+use std::sync::LazyLock;
 
 // The mechanisms that at least one member's token has and that groups support.
 
@@ -50,8 +51,14 @@ pub fn offered(tokens: &[&TokenCapabilities], rules: &KeyRules<'_>) -> Vec<Mecha
         // CKF_HW is a promise about every call.
         flags: (ours.flags | theirs.flags) & !((ours.flags ^ theirs.flags) & CKF_HW),
     };
+    // Each process that starts asks for the list.
+    static KEYS: LazyLock<Vec<Vec<(KeyAlgorithm, u64)>>> =
+        LazyLock::new(|| SupportedMechanism::all().map(bounding_keys).collect());
     SupportedMechanism::all()
-        .filter_map(|row| tokens.iter().filter_map(|token| of_member(token, row, rules)).reduce(unite))
+        .zip(KEYS.iter())
+        .filter_map(|(row, keys)| {
+            tokens.iter().filter_map(|token| of_member(token, row, keys, rules)).reduce(unite)
+        })
         .collect()
 }
 
@@ -74,6 +81,7 @@ pub fn unusable_hmac_warning(state: &State, key: KeyAlgorithm) -> Option<String>
 fn of_member(
     token: &TokenCapabilities,
     row: &SupportedMechanism,
+    bounding_keys: &[(KeyAlgorithm, u64)],
     rules: &KeyRules<'_>,
 ) -> Option<MechanismInfo> {
     let generates_secrets = row.functions == CKF_GENERATE && row.key_type != CKK_AES;
@@ -82,19 +90,18 @@ fn of_member(
         false => token.provided(row.number),
     };
     let info = SupportedMechanism::offer(MechanismInfo { number: row.number, ..listed? })?;
-    let mut keys = bounding_keys(row);
     // Existing keys work whatever the options say now.
-    keys.retain(|(key, _)| match row.is_generator() {
+    let mut keys = bounding_keys.iter().copied().filter(|(key, _)| match row.is_generator() {
         true => rules.allows_new(token, *key),
         false => token.supports(*key, true).is_ok(),
     });
-    let sizes = || keys.iter().map(|(_, size)| *size);
-    let Some((mut min_key, mut max_key)) = sizes().min().zip(sizes().max()) else {
+    let Some((smallest, mut min_key)) = keys.next() else {
         // It may still serve public keys, and keys that only this member has.
         return (!row.is_generator()).then_some(info);
     };
+    let mut max_key = keys.next_back().map_or(min_key, |(_, size)| size);
     // The probe tries only some sizes of these types.
-    if row.key_type == CKK_RSA || row.key_type != CKK_AES && !keys[0].0.is_pair() {
+    if row.key_type == CKK_RSA || row.key_type != CKK_AES && !smallest.is_pair() {
         let unit = if generates_secrets && row.number != CKM_GENERIC_SECRET_KEY_GEN { 8 } else { 1 };
         min_key = info.min_key.div_ceil(unit).clamp(min_key, max_key);
         // SoftHSM takes longer HMAC keys than it lists.
@@ -105,7 +112,7 @@ fn of_member(
     Some(MechanismInfo { min_key, max_key, ..info })
 }
 
-/// The keys that may be the smallest or the largest for a mechanism, with their sizes in its unit (PKCS#11 v3.2, 6).
+/// The keys that may be the smallest or the largest for a mechanism, ordered by their sizes in its unit (PKCS#11 v3.2, 6).
 fn bounding_keys(row: &SupportedMechanism) -> Vec<(KeyAlgorithm, u64)> {
     if row.key_type == CKK_RSA {
         let rsa = |bits| Some((KeyAlgorithm::of_rsa(bits)?, bits));
@@ -121,7 +128,9 @@ fn bounding_keys(row: &SupportedMechanism) -> Vec<(KeyAlgorithm, u64)> {
         _ if key.point_bytes() == Some(32) => 255,
         _ => 448,
     };
-    secrets.chain(pairs.map(|key| (key, size(key)))).collect()
+    let mut keys = Vec::from_iter(secrets.chain(pairs.map(|key| (key, size(key)))));
+    keys.sort_by_key(|(_, size)| *size);
+    keys
 }
 
 // Checks an application's mechanism, and the lengths of its inputs, before a token sees them. The key was checked
