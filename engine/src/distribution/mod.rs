@@ -71,6 +71,9 @@ pub(crate) struct Distributor {
     pool: Mutex<Option<Arc<Pool>>>,
     #[new(default)]
     sources: Mutex<SourceTable>,
+    /// Held by the use of a KMIP client that this member takes itself.
+    #[new(default)]
+    own_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 // Sends an application's use of a key where the service mode wants it: in mode `distributed` to a member that
@@ -81,6 +84,13 @@ struct Pool {
     algorithm: Distribution,
     weights: Vec<(MemberId, u32)>,
     client: GroupClient<PeerIo>,
+}
+
+impl Pool {
+    fn index_if_healthy(&self, member: MemberId) -> Option<usize> {
+        let index = self.weights.iter().position(|(other, weight)| *other == member && *weight > 0)?;
+        matches!(self.client.health_states()[index], HealthState::Healthy(_)).then_some(index)
+    }
 }
 
 impl Distributor {
@@ -116,15 +126,22 @@ impl Distributor {
 
     async fn distribute(&self, call: SlotCall, is_kmip: bool, by: &mut MemberId) -> ApiResult<Answer> {
         let pool = self.cx.state.read(|state| self.pool(state));
+        let mut own_turn = None;
         let first = match pool.algorithm {
-            // All processes of a KMIP client would be one source.
             Distribution::Source if !is_kmip => self.member_of_source(&pool, &call),
-            Distribution::Source | Distribution::FewestConnections | Distribution::RoundRobin => None,
+            // All processes of a KMIP client would be one source. The way to another member takes longer than most uses, so
+            // it pays only while this member has one in progress.
+            Distribution::Source => {
+                own_turn = self.own_turn.clone().try_lock_owned().ok();
+                own_turn.as_ref().and_then(|_| pool.index_if_healthy(self.cx.me))
+            }
+            Distribution::FewestConnections | Distribution::RoundRobin => None,
         };
         // In a task of its own, because a call that is dropped would count as in progress for ever.
         let relayed = tokio::spawn(async move {
             // The calls of different applications are not comparable: a slow answer must not eject a member.
             let (last, result) = pool.client.relay(call, CallClass::Heavy, first).await;
+            drop(own_turn);
             (last.map(|index| pool.weights[index].0), result)
         });
         let (last, result) = relayed

@@ -315,6 +315,17 @@ def surplus_connection_is_refused():
         is_disconnected(surplus)
 
 
+def simultaneous_uses_are_spread(key):
+    def sign(_):
+        with connect() as client:
+            for _ in range(10):
+                client.sign(DATA, key)
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(sign, range(4)))
+    assert len({record.get("executed_by") for record in records("client:web", "sign")}) > 1
+
+
 def logins_and_limits(key):
     keyraft("client", "add", "db", "--out", "db")
     # This waits until the member has applied the change, in case it is not the primary.
@@ -330,6 +341,7 @@ def logins_and_limits(key):
     keyraft("client", "quota", "set", "db", "--objects", "1", "--connections", "1")
     # The member counts the connection and records the uses only after it has applied both changes.
     keyraft("client", "list")
+    eventually(lambda: simultaneous_uses_are_spread(key))
     eventually(surplus_connection_is_refused)
     # Meanwhile the member notices that both are closed.
     keyraft("client", "list")
@@ -341,7 +353,7 @@ def logins_and_limits(key):
         logins = [record["outcome"] for record in records("client:db", "login") if record["outcome"] in ("refused", "ok")]
         assert logins == ["refused", "ok"], logins
         signed = [record for record in records("client:db", "sign") if record["outcome"] == "ok"]
-        assert len(signed) >= 30 and len({record.get("executed_by") for record in signed}) > 1, signed
+        assert len(signed) >= 30 and {record.get("executed_by") for record in signed} == {None}, signed
         # At the quota, the idle connection gives way.
         with connect("db", pin=PIN) as second:
             second.sign(DATA, key)
