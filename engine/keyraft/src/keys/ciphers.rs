@@ -126,7 +126,7 @@ impl Key {
         let cipher =
             Cipher::decryption(self.data.object, mechanism, ciphertext.to_vec().into(), associated_data);
         let cipher = cipher.ok_or_else(|| Error::InvalidCiphertext("it is too short".into()))?;
-        Ok(cipher.run(&call.objects().await?).await.map_err(Error::of_decryption)?.0.0)
+        Ok(cipher.run(&call.objects().await?).await.map_err(Error::of_decryption)?.0.into_inner())
     }
 }
 

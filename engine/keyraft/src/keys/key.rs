@@ -122,7 +122,7 @@ impl Key {
         data: Vec<u8>,
     ) -> Result<Zeroizing<Vec<u8>>, Error> {
         let data = SecretBytes(Zeroizing::new(data));
-        Ok(call.objects().await?.use_key(object, kind, mechanism, data).await?.0.0)
+        Ok(call.objects().await?.use_key(object, kind, mechanism, data).await?.0.into_inner())
     }
 }
 
