@@ -37,7 +37,7 @@ async fn try_key(objects: &Objects<'_>, key: ObjectId, reach: &mut Reach) -> Res
     let encryption = Cipher::encryption(key, NamedMechanism::AesGcm, BLOCK.to_vec().into(), &[])?;
     let (ciphertext, _) = encryption.run(objects).await?;
     *reach = Reach::Encrypts;
-    let decryption = Cipher::decryption(key, NamedMechanism::AesGcm, ciphertext.0, &[]);
+    let decryption = Cipher::decryption(key, NamedMechanism::AesGcm, ciphertext.into_inner(), &[]);
     decryption.ok_or_else(ApiError::unexpected_answer)?.run(objects).await?;
     *reach = Reach::Decrypts;
     Ok(())

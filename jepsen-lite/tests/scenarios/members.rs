@@ -16,7 +16,8 @@ fn voters(group: &mut Group, at: usize) -> Vec<usize> {
 fn a_wrong_domain_secret_and_a_used_invitation_are_refused() {
     scenario(1, |group| {
         let (invitation, second, third) = (group.invite(0), group.add_machine(), group.add_machine());
-        let wrong = Domain::new("jepsen", secret("another secret, long enough").0).expect("is valid");
+        let wrong =
+            Domain::new("jepsen", secret("another secret, long enough").into_inner()).expect("is valid");
         let right = std::mem::replace(&mut group.machine(second).config.domain, wrong);
         assert!(group.join(second, &invitation).expect_err("is refused").contains("domain"));
         group.machine(second).config.domain = right;
