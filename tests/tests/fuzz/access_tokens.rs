@@ -23,7 +23,7 @@ fn tokens() -> [AccessToken; 3] {
         .map(|origin| AccessToken::new(HASH, name(), origin, TokenLife::default(), UnixMillis(5)))
 }
 
-fn bindings() -> [JwtBinding; 2] {
+pub fn bindings() -> [JwtBinding; 2] {
     let fetched =
         IssuerKeys::of(None, None, Some("https://ci".into()), Some("CA".into())).expect("is one source");
     [IssuerKeys::Given("{}".into()), fetched].map(|keys| JwtBinding {
@@ -78,6 +78,19 @@ pub fn commands() -> impl Iterator<Item = Command> {
         Command::ReleaseRecords(member, LogIndex(9)),
     ];
     changes.map(manage).chain(token_changes().map(Command::Tokens)).chain(of_objects)
+}
+
+pub fn outcomes() -> [keyraft_state::CommandResult; 6] {
+    use keyraft_state::ManagementRejection as Why;
+    let rejections = [
+        Why::NeedsPin(name()),
+        Why::NoSuchToken(name(), Accessor::of(HASH)),
+        Why::TokenEnded(name()),
+        Why::NoSuchRole(name(), name()),
+        Why::RoleInUse(name(), name()),
+        Why::TooManyRoles,
+    ];
+    rejections.map(|why| keyraft_state::CommandResult::Rejected(why.into()))
 }
 
 fn context() -> keyraft_state::RequestContext {

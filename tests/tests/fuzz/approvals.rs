@@ -89,7 +89,7 @@ pub fn management_changes() -> [ManagementChange; 3] {
     ]
 }
 
-pub fn commands() -> [Command; 5] {
+pub fn commands() -> impl Iterator<Item = Command> {
     let (requester, step) = (Principal::of_user(0), steps().remove(0));
     let changes = [
         ApprovalChange::Begin { requester: requester.clone(), step: step.clone(), command: None },
@@ -98,6 +98,16 @@ pub fn commands() -> [Command; 5] {
         ApprovalChange::Cancel(ID, requester),
         ApprovalChange::Expire,
     ];
+    let [binding, _] = crate::access_tokens::bindings();
+    let of_level_9 = [
+        GuardedAction::ResumeClients(Some(Principal::of_user(0))),
+        GuardedAction::ResumeOperator(name()),
+        GuardedAction::ChangeValues(name(), vec![OBJECT]),
+        GuardedAction::IssueToken(name(), TokenLife::default()),
+        GuardedAction::BindJwt(name(), name(), binding.into()),
+    ];
+    let finish = |action| ApprovalChange::Finish(ID, ApprovalStep { action, detail: None, parameters: None });
+    let changes = changes.into_iter().chain(of_level_9.map(finish));
     changes.map(|change| Command::Approval(UnixMillis(9), change.into()))
 }
 

@@ -88,6 +88,7 @@ fn management_changes() -> impl Iterator<Item = ManagementChange> {
         .chain(crate::approvals::management_changes())
         .chain([None, Some(Principal::of_user(33))].map(ManagementChange::ResumeClients))
         .chain([ManagementChange::SuspendOperator(name()), ManagementChange::ResumeOperator(name())])
+        .chain([ManagementChange::DeclareMachine(MEMBER, keyraft_core::domain::MachineState::Wiped)])
         .chain([ManagementChange::SetMachine(name(), Some(keyraft_core::domain::MemberId(2)))])
         .chain([
             ManagementChange::Partition(
@@ -366,11 +367,13 @@ pub fn outcomes() -> Vec<CommandResult> {
         PartitionRejection::KeptBusy(OBJECT),
         PartitionRejection::KeptFull(OBJECT, name(), "uid:5".into()),
         PartitionRejection::KeepsDeleted(name(), 2),
+        PartitionRejection::ScopeNarrowed(client()),
     ];
     rejections
         .map(|why| CommandResult::Rejected(why.into()))
         .into_iter()
         .chain(crate::values::outcomes())
         .chain(crate::approvals::outcomes())
+        .chain(crate::access_tokens::outcomes())
         .collect()
 }

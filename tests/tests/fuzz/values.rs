@@ -158,6 +158,7 @@ pub fn object_changes(object: NewObject) -> Vec<ObjectChange> {
         (7, ValueStep::Put(object.clone(), Expiry::After(1000))),
         (8, ValueStep::Delete(OBJECT)),
         (9, ValueStep::Edit(edited.into())),
+        (10, ValueStep::Absent),
     ];
     let (checked, expiring) = (vec![7], vec![OBJECT]);
     let transaction = ValueTransaction {
@@ -189,6 +190,15 @@ pub fn commands() -> [Command; 4] {
     ]
 }
 
-pub fn outcomes() -> [CommandResult; 2] {
-    [CommandResult::Request(RequestState::Value(CHANGED)), CommandResult::Rejected(Rejection::NameChanged)]
+pub fn outcomes() -> impl Iterator<Item = CommandResult> {
+    let outcomes = [
+        CHANGED,
+        ValueOutcome::Committed { revision: REVISION, objects: vec![Some(OBJECT), None] },
+        ValueOutcome::Unmet { condition: 1, current: Some(REVISION) },
+        ValueOutcome::Leased(LEASE),
+        ValueOutcome::NoLease(LEASE),
+        ValueOutcome::Added { revision: REVISION, object: OBJECT, version: 2, metadata: METADATA },
+    ];
+    let results = outcomes.map(|outcome| CommandResult::Request(RequestState::Value(outcome)));
+    results.into_iter().chain([CommandResult::Rejected(Rejection::NameChanged)])
 }

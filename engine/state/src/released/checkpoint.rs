@@ -284,6 +284,39 @@ mod tests {
         assert!(error.to_string().contains("field 250 of NewerParts is from a newer release"), "{error}");
     }
 
+    /// Each row is a part's number and its bytes. The other parts of this level have their bytes beside their types.
+    #[test]
+    fn parts_of_level_9_keep_their_form() {
+        let name: &[u8] = b"\x01a";
+        let who: &[u8] = b"\x05uid:5";
+        let key: &[u8] = &[6; 32];
+        let parts: [&[&[u8]]; 11] = [
+            // Finality, with open revocations, and with a removed machine.
+            &[&[10, 9, 1, 2, 8, 4, 5, 0, 6, 1, 7, 7, 6], who, name, &[8, 10], name, &[1, 0]],
+            &[&[10, 9, 0, 0, 1, 3], name, &[1, 1, 1, 4, 1, 7, 7, 7, 7, 1], key],
+            &[&[11, 1, 9, 7, 2]],
+            &[&[13, 1], name, &[1], key, &[1, 1], who, &[1], name, key],
+            &[&[14, 9, 1], b"\x03a:1", &[4]],
+            &[&[15, 1], who, &[9]],
+            &[&[17, 1], name],
+            &[&[19, 1, 5], who, &[0, 100, 9, 1, 8, 0, 1, 7, 5]],
+            &[&[20, 1, 7, 1, 1, 1, 8, 9, 40, 7, 0, 1, 3, 1, 1, 6, 1, 7, 2, 1, 7, 1, 5]],
+            &[&[25, 1], who, &[1, 0, 1, 1, 0], name, &[1, 2, 9, 8, 7, 20]],
+            &[&[27, 1, 2, 9, 2, 7, 8, 3, 1], &[0; 12], &[1, 5, 1, 4, 6, 2, 1, 7]],
+        ];
+        let token: &[&[u8]] = &[key, &[6; 8], name, &[1], key, &[60, 120, 5, 9, 3, 0]];
+        let binding: &[&[u8]] = &[name, name, name, &[1], name, name, b"\x00\x02{}", &[60, 120]];
+        let (token, binding) = (token.concat(), binding.concat());
+        let http_logins: &[&[u8]] =
+            &[&[26, 1], &token, &[1], name, name, &binding, &[9, 1], who, &[1, 1, 1], name, &[3]];
+        for part in parts.into_iter().chain([http_logins]) {
+            let stored = [vec![1, 1], part.concat()].concat();
+            let Numbered(read) = decode::<Numbered<NewerParts>>(&stored, 999)
+                .unwrap_or_else(|error| panic!("part {}: {error}", stored[2]));
+            assert_eq!(encode(&Numbered(&read)), Ok(stored));
+        }
+    }
+
     #[test]
     fn forged_length_of_any_part_is_refused() {
         let mut state = State { level: Level(FeatureLevel(8)), ..State::default() };
