@@ -12,8 +12,16 @@ STEPS = ("receive", "audit-request", "generate", "prepare", "commit", "finalize"
 
 lines = (re.match(r'(\S+)Z +TRACE keyraft::steps: step="(\S+)"', line) for line in sys.stdin)
 ends = [(line[2], datetime.fromisoformat(line[1])) for line in lines if line]
-windows = (dict(ends[at : at + len(STEPS)]) for at in range(len(ends)))
-creates = [window for window in windows if tuple(window) == STEPS]
+
+
+def creates_with(steps):
+    windows = (dict(ends[at : at + len(steps)]) for at in range(len(ends)))
+    return [window for window in windows if tuple(window) == steps]
+
+
+# A create whose entry carries its audit record lacks the last step.
+steps = max(STEPS, STEPS[:-1], key=lambda steps: len(creates_with(steps)))
+creates = creates_with(steps)
 if not creates:
     sys.exit("The log contains no complete create.\n\n" + __doc__)
 
@@ -22,6 +30,6 @@ def print_median(name, start, end):
     print(f"{name:14} {median((create[end] - create[start]).total_seconds() for create in creates) * 1000:6.2f} ms")
 
 
-for previous, step in zip(STEPS, STEPS[1:]):
+for previous, step in zip(steps, steps[1:]):
     print_median(step, previous, step)
-print_median(f"{len(creates)} creates", STEPS[0], STEPS[-1])
+print_median(f"{len(creates)} creates", steps[0], steps[-1])
