@@ -25,6 +25,9 @@ retry() {
     done
 }
 
+# From feature level 9, a revocation is made while c is away, but its exit code says that it is not final.
+revoke() { at "$@" || (($? == 17)); }
+
 reports() { { at "$1" --json status || true; } | jq --exit-status "$2"; }
 
 start() {
@@ -95,7 +98,7 @@ change_without_c() {
     end TERM c
     retry reports "$1" '[.members[] | select(.name == "c" and .in_sync)] == []'
     create_and_sign "$1" late
-    at "$1" key delete deleted </dev/null
+    revoke "$1" key delete deleted </dev/null
 }
 
 pack() {
@@ -107,7 +110,8 @@ pack() {
 # The three logs end at different places. Only a has the last entries, which are not committed. A rotation waits for c.
 record_unequal_logs() {
     prepare unequal
-    at a init --label test "${new_token[@]}"
+    # Releases before 0.4.0 would refuse the option, and ignore its variable.
+    KEYRAFT_NO_RECOVERY_KEY=true at a init --label test "${new_token[@]}"
     start a
     for member in b c; do
         join $member a
@@ -130,10 +134,10 @@ record_unequal_logs() {
 }
 
 # From feature level 9, the removal of a member that is stopped is not final.
-remove_y() { at a member remove y || at a member remove y --machine off; }
+remove_y() { at a member remove y || revoke a member remove y --machine off; }
 
 # Without c, the others need its vote. A primary cannot be removed.
-remove_x() { at a member remove x || { at x step-down && false; }; }
+remove_x() { revoke a member remove x || { at x step-down && false; }; }
 
 # No log has the entries that c lacks. Early releases purge only after 20,000 entries, or when they restore a backup. So a
 # restored group writes a checkpoint, and a and b start with that and replace the members that have the entries.

@@ -138,7 +138,9 @@ async fn start_without_c(group: &mut Group) {
     start(group, &[0, 1]).await;
     for at in 0..2 {
         eventually(async || match group.status(at).await {
-            status if status.members.iter().filter(|row| row.release == Release::BUILT).count() == 2 => {
+            status
+                if status.members.iter().take(2).filter(|row| row.release == Release::BUILT).count() == 2 =>
+            {
                 Ok(())
             }
             status => Err(format!("{status:#?}")),
@@ -147,7 +149,10 @@ async fn start_without_c(group: &mut Group) {
     }
     let status = group.status(0).await;
     assert!(status.options.allow_init_token, "{status:#?}");
-    assert!(status.feature_level < Release::BUILT.newest_level && status.smk.is_rotating(), "{status:#?}");
+    // The newest recording may be of this release, and then has its level already.
+    let of_c = status.members[2].release;
+    assert!(status.feature_level <= of_c.newest_level && status.smk.is_rotating(), "{status:#?}");
+    assert!(of_c.newest_level < Release::BUILT.newest_level || of_c.version >= [0, 4, 0], "{status:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
