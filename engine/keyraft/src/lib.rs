@@ -185,7 +185,7 @@
 //! # Threads and logs
 //!
 //! The async functions work in any runtime, and any number of them may be called at once.
-//! [Up to 64 threads](Group#simultaneous-calls) per group execute them, and members, watches, locks and mirrors have threads of their own.
+//! [Up to 32 threads](Group#simultaneous-calls) per group execute them, and members, watches, locks and mirrors have threads of their own.
 //! [`blocking`] has the same functions for programs without a runtime.
 //!
 //! The library logs through the crate `tracing`, and installs no subscriber. An idle member logs nothing at the level INFO.

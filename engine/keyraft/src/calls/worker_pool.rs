@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// Calls to one group that are executed at the same time. The more changes share a sync of the log, the less each costs.
-/// Together with the threads of `values/threads.rs`, these must not need more connections than a member allows one client.
-const WORKERS_MAX: usize = 64;
+/// Calls to one group that are executed at the same time. That is enough to fill the batches of the log, and below the
+/// connections that a member with 1,024 open files allows one client.
+const WORKERS_MAX: usize = 32;
 /// A thread ends after this time without a call.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// How often the timer checks whether calls still wait.

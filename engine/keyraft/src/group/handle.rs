@@ -26,7 +26,7 @@ use zeroize::Zeroizing;
 ///
 /// # Simultaneous calls
 ///
-/// Async functions work in any runtime, and any number of them may be called at once. Up to 64 threads of the library
+/// Async functions work in any runtime, and any number of them may be called at once. Up to 32 threads of the library
 /// execute the calls of a `Group`, its clones and its keys, and further calls wait in the order of their arrival. Each
 /// [`Group::connect`] and each member has threads of its own, so a group that does not answer delays no other. A
 /// forked child lacks these threads, so it has to connect anew, and must neither use nor drop its parent's handles.

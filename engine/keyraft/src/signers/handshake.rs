@@ -8,13 +8,11 @@ use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-/// The handshakes of a process that compute or wait for a signature at the same time.
-const HANDSHAKES_MAX: usize = 32;
 /// How long a handshake waits for a thread. By then, most clients have given up.
 const QUEUE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Anyone who reaches a server can start handshakes, so they do not share the threads of the program's own calls.
-static THREADS: LazyLock<WorkerPool> = LazyLock::new(|| WorkerPool::new("keyraft-tls", HANDSHAKES_MAX));
+static THREADS: LazyLock<WorkerPool> = LazyLock::new(WorkerPool::default);
 
 /// Runs a TLS handshake with a [`SigningKey`](crate::SigningKey) without blocking the async runtime.
 ///

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 /// No call of a passing test takes this long.
 const LONG: Duration = Duration::from_secs(600);
 /// The documented number of threads of a group.
-const THREADS_MAX: usize = 64;
+const THREADS_MAX: usize = 32;
 
 fn connect(socket: impl Into<PathBuf>, timeout: Duration) -> Group {
     Group::connect_with(ConnectOptions::new().member(socket).timeout(timeout)).expect("has a member")
