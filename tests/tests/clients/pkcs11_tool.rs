@@ -96,7 +96,10 @@ fn key_pairs(t: &mut StepRunner<'_>) {
             check_output(&output, "always sensitive, never extractable, local")
         });
         t.step(&format!("read the public key of {kind}"), |t| {
-            open(t, &format!("--read-object --type pubkey --id {id} -o @{label}.der"))?;
+            match kind.strip_prefix("EC:").filter(|curve| curve.starts_with("secp")) {
+                Some(curve) => read_ec_public_key(t, id, curve, label)?,
+                None => drop(open(t, &format!("--read-object --type pubkey --id {id} -o @{label}.der"))?),
+            }
             openssl(t, &format!("pkey -pubin -inform DER -in @{label}.der -out @{label}.pem")).map(drop)
         });
     }
@@ -212,18 +215,12 @@ fn curves(t: &mut StepRunner<'_>) {
         t.step(&format!("{label}: ECDSA"), |t| {
             openssl(t, "dgst -sha256 -binary -out @hash @data")?;
             sign(t, id, "ECDSA", "--signature-format openssl", "hash")?;
-            if !readable(t, label) {
-                return Ok(());
-            }
             openssl(t, &format!("pkeyutl -verify -pubin -inkey @{label}.pem -sigfile @signature -in @hash"))
                 .map(drop)
         });
         for hash in ["SHA256", "SHA384"] {
             t.step(&format!("{label}: ECDSA-{hash}"), |t| {
                 sign(t, id, &format!("ECDSA-{hash}"), "--signature-format openssl", "data")?;
-                if !readable(t, label) {
-                    return Ok(());
-                }
                 let hash = hash.to_lowercase();
                 openssl(t, &format!("dgst -{hash} -verify @{label}.pem -signature @signature @data"))
                     .map(drop)
@@ -234,7 +231,7 @@ fn curves(t: &mut StepRunner<'_>) {
     for (curve, id) in [("secp256r1", "23"), ("secp384r1", "24"), ("secp521r1", "25")] {
         t.step(&format!("ECDH on {curve}"), |t| {
             user(t, &format!("--keypairgen --key-type EC:{curve} --id {id} --label dh --usage-derive"))?;
-            open(t, &format!("--read-object --type pubkey --id {id} -o @token.der"))?;
+            read_ec_public_key(t, id, curve, "token")?;
             openssl(t, "pkey -pubin -inform DER -in @token.der -out @token.pem")?;
             openssl(t, &format!("ecparam -name {} -genkey -noout -out @peer.pem", openssl_name(curve)))?;
             openssl(t, "pkey -in @peer.pem -pubout -outform DER -out @peer.der")?;
@@ -248,9 +245,26 @@ fn curves(t: &mut StepRunner<'_>) {
     }
 }
 
-/// False for P-384, because OpenSC 0.23 cannot export such a public key with any module.
-fn readable(t: &StepRunner<'_>, label: &str) -> bool {
-    t.read(&format!("{label}.pem")).is_ok()
+/// Writes `NAME.der` from the listing. For an EC key, `--read-object` of OpenSC 0.23 uses memory that it has freed, so with
+/// any module its result depends on the heap.
+fn read_ec_public_key(t: &StepRunner<'_>, id: &str, curve: &str, name: &str) -> Result<(), String> {
+    fn field<'a>(object: &'a str, name: &str) -> Option<&'a str> {
+        object.lines().find_map(|line| line.trim().strip_prefix(name)).map(str::trim)
+    }
+    let listing = open(t, "-O --type pubkey")?.stdout;
+    let object = listing.split("Public Key Object").find(|object| field(object, "ID:") == Some(id));
+    let encoded = object.and_then(|object| field(object, "EC_POINT:")).ok_or("its point is not listed")?;
+    // The header of an OCTET STRING.
+    let point = encoded.strip_prefix("0481").or(encoded.strip_prefix("04")).and_then(|rest| rest.get(2..));
+    let (point, curve) = (point.ok_or("its point is not in DER")?, openssl_name(curve));
+    t.file(
+        "public.conf",
+        format!(
+            "asn1=SEQUENCE:key\n[key]\nalgorithm=SEQUENCE:algorithm\npoint=FORMAT:HEX,BITSTRING:{point}\n\
+             [algorithm]\ntype=OID:id-ecPublicKey\ncurve=OID:{curve}\n"
+        ),
+    );
+    openssl(t, &format!("asn1parse -genconf @public.conf -noout -out @{name}.der")).map(drop)
 }
 
 fn openssl_name(curve: &str) -> &str {
