@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use terminal::print_line;
 
-/// As in the program `keyraft`. With glibc's, a simulation spends a tenth of its time on allocations.
+/// As in the program `keyraft`. A simulation allocates for each message and each entry.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -36,7 +36,7 @@ impl AsRef<[u8]> for SecretBytes {
     }
 }
 
-/// For a megabyte, `Zeroizing` alone takes longer than its encryption.
+/// `Zeroizing` alone would wipe byte by byte, and a large request has several copies of its data.
 impl Drop for SecretBytes {
     fn drop(&mut self) {
         wipe(&mut self.0);
